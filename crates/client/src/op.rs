@@ -1,6 +1,7 @@
 //! The metadata and administration calls of [`crate::FileSystem`], with one operation or topic per file.
 
 pub(crate) mod access_keys;
+mod activity;
 pub(crate) mod batch;
 pub(crate) mod cluster;
 mod counters;

@@ -20,6 +20,7 @@ const FILES: &[&str] = &[
     "proto/security/token.proto",
     "proto/shared/acl.proto",
     "proto/shared/location.proto",
+    "goosefs/activity.proto",
     "goosefs/admin.proto",
     "goosefs/batches.proto",
     "goosefs/credentials.proto",

@@ -39,6 +39,21 @@ pub fn percent(part: u64, whole: u64) -> u64 {
     u64::try_from(u128::from(part) * 100 / u128::from(whole)).expect("the percentage fits in a u64")
 }
 
+/// Formats a ratio from 0 to 1 as a percentage, and a missing one as `-`.
+pub fn ratio(ratio: Option<f64>) -> String {
+    ratio.map_or_else(|| "-".to_owned(), |ratio| format!("{:.0}%", ratio * 100.0))
+}
+
+/// Formats microseconds in the largest unit that they reach, up to seconds.
+pub fn micros(micros: u64) -> String {
+    match micros {
+        0 => "0".to_owned(),
+        1..1_000 => format!("{micros}us"),
+        1_000..1_000_000 => format!("{:.1}ms", micros as f64 / 1e3),
+        _ => format!("{:.1}s", micros as f64 / 1e6),
+    }
+}
+
 /// Formats rows as left-aligned columns that are as wide as their widest cell and two spaces apart. Lines have no
 /// trailing whitespace.
 pub fn columns(rows: &[Vec<String>]) -> String {

@@ -9,7 +9,7 @@ import urllib.parse
 from conftest import eventually
 
 PUBLIC_PAGES = ["/", "/workers", "/masters"]
-PRIVATE_PAGES = ["/files", "/namespaces", "/jobs", "/sync-points", "/settings"]
+PRIVATE_PAGES = ["/activity", "/files", "/namespaces", "/jobs", "/sync-points", "/settings"]
 AUDITED = {"goosefs.master.audit.logging.enabled": "true"}
 
 

@@ -1,5 +1,6 @@
 //! Metrics, and the HTTP server that exports them.
 
+use crate::statistics::{Latencies, Statistics};
 use crate::vfs::Vfs;
 use axum::Router;
 use axum::extract::State;
@@ -7,17 +8,23 @@ use axum::http::header;
 use axum::response::IntoResponse;
 use axum::routing::get;
 use fuser::Errno;
+use parking_lot::RwLock;
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
+use types::{Activity, Timings};
 
 /// The servers' security metrics that also apply to a client.
 const TLS_GAUGES: [&str; 4] =
     ["tls_mode", "tls_certificate_expiry_timestamp_seconds", "tls_ca_expiry_timestamp_seconds", "tls_reload_failed"];
+
+/// The name of the requests for the statistics and the state, which the statistics leave out.
+pub(crate) const INSPECT: &str = "inspect";
 
 pub(crate) struct Metrics {
     pub read_bytes: Counter,
@@ -25,6 +32,23 @@ pub(crate) struct Metrics {
     pub passthrough_opens: Counter,
     durations: Family<[(&'static str, &'static str); 1], Histogram>,
     errors: Family<[(&'static str, String); 2], Counter>,
+    operations: RwLock<BTreeMap<&'static str, Operation>>,
+    started: Instant,
+}
+
+/// The durations of one kind of request.
+struct Operation {
+    /// Its member of [`Metrics::durations`].
+    exported: Histogram,
+    /// The same durations in finer buckets, for `goosefs top`.
+    timings: Box<Timings>,
+}
+
+impl Operation {
+    fn record(&self, duration: Duration) {
+        self.exported.observe(duration.as_secs_f64());
+        self.timings.record(duration);
+    }
 }
 
 impl Metrics {
@@ -35,14 +59,39 @@ impl Metrics {
             passthrough_opens: Counter::default(),
             durations: Family::new_with_constructor(|| Histogram::new(exponential_buckets(25e-6, 4.0, 12))),
             errors: Family::default(),
+            operations: RwLock::default(),
+            started: Instant::now(),
         }
     }
 
     pub fn record(&self, operation: &'static str, duration: Duration, error: Option<Errno>) {
-        self.durations.get_or_create(&[("operation", operation)]).observe(duration.as_secs_f64());
+        self.record_duration(operation, duration);
         if let Some(errno) = error {
             let name = format!("{:?}", nix::errno::Errno::from_raw(errno.code()));
             self.errors.get_or_create(&[("operation", operation.to_owned()), ("errno", name)]).inc();
+        }
+    }
+
+    fn record_duration(&self, name: &'static str, duration: Duration) {
+        if let Some(operation) = self.operations.read().get(name) {
+            return operation.record(duration);
+        }
+        let exported = self.durations.get_or_create(&[("operation", name)]).clone();
+        self.operations.write().entry(name).or_insert(Operation { exported, timings: Box::default() }).record(duration);
+    }
+
+    pub fn statistics(&self) -> Statistics {
+        let received = rpc::ReceivedBytes::total();
+        let operations = self.operations.read();
+        let of_programs = operations.iter().filter(|(name, _)| **name != INSPECT);
+        Statistics {
+            pid: std::process::id(),
+            period_us: Activity::micros(self.started.elapsed()),
+            read_bytes: self.read_bytes.get(),
+            written_bytes: self.written_bytes.get(),
+            hit_bytes: received.hit_bytes,
+            missed_bytes: received.missed_bytes,
+            operations: of_programs.map(|(name, it)| ((*name).to_owned(), Latencies::of(&it.timings))).collect(),
         }
     }
 }

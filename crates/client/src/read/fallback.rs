@@ -157,6 +157,7 @@ impl FallbackRead {
         let bytes = next.as_deref().map_or(0, length_of);
         self.meter
             .add(Usage { direct_requests: u64::from(self.received_bytes == 0 && bytes > 0), ..Usage::fallback(bytes) });
+        rpc::ReceivedBytes::count_miss(bytes);
         self.received_bytes += bytes;
         if self.received_bytes == self.length
             && let Some((latency, class)) = self.latency_sample.take()

@@ -7,11 +7,13 @@ pub(super) mod local_copy;
 use crate::units::{length_of, to_usize};
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
-use rpc::{LeaseClient, LeaseUse, LeasedFile, Login, MAX_LEASES_PER_REQUEST};
+use proto::internal::HeldLease;
+use rpc::{LeaseClient, LeaseUse, LeasedFile, Login, MAX_LEASES_PER_REQUEST, ReceivedBytes};
 use std::collections::HashMap;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -31,8 +33,10 @@ const ENTRIES_MAX: usize = 10_000;
 /// Age at which a lease is released even if it is in use, because the worker revokes it after five minutes. A block
 /// that is evicted after that would occupy disk space for as long as its descriptor is open here.
 const LEASE_LIFETIME: Duration = Duration::from_secs(270);
-/// Interval between checks for expired leases.
-const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
+/// Interval between checks for expired leases, and between reports of the reads of the others.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(2);
+/// Maximum leases in one report. The reads of further ones are reported later, at the latest with their release.
+const REPORTED_LEASES_MAX: usize = 512;
 /// Timeout of a lease request. The worker waits only for its disks and for one call to the master.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -83,18 +87,39 @@ pub(crate) struct FdLease {
     leased: Mutex<Option<Arc<LeasedFile>>>,
     /// The usage that is reported to the worker with the release.
     usage: Mutex<LeaseUse>,
+    /// The bytes of `usage` at the last periodic report.
+    reported_bytes: AtomicU64,
+    /// See [`LeasedFile::unread_bytes`].
+    unread_bytes: u64,
 }
 
 impl FdLease {
     fn new(connection: Arc<LeaseConnection>, acquired: Instant, leased: LeasedFile) -> Arc<FdLease> {
-        Arc::new(FdLease { connection, acquired, leased: Mutex::new(Some(Arc::new(leased))), usage: Mutex::default() })
+        Arc::new(FdLease {
+            connection,
+            acquired,
+            reported_bytes: AtomicU64::new(0),
+            unread_bytes: leased.unread_bytes,
+            leased: Mutex::new(Some(Arc::new(leased))),
+            usage: Mutex::default(),
+        })
     }
 
     /// Counts bytes that a caller received, and the reads that began with them.
     fn record_use(&self, bytes: u64, reads: u64) {
         let mut usage = self.usage.lock();
+        let missed_bytes = bytes.min(self.unread_bytes.saturating_sub(usage.bytes));
+        ReceivedBytes::count_miss(missed_bytes);
+        ReceivedBytes::count_hit(bytes - missed_bytes);
         usage.bytes += bytes;
         usage.reads += reads;
+    }
+
+    /// Returns all reads so far, if there have been any since the last call.
+    fn take_report(&self) -> Option<HeldLease> {
+        let lease = self.leased()?.loan;
+        let LeaseUse { bytes, reads } = *self.usage.lock();
+        (self.reported_bytes.swap(bytes, Relaxed) != bytes).then_some(HeldLease { lease, read_bytes: bytes, reads })
     }
 
     fn leased(&self) -> Option<Arc<LeasedFile>> {
@@ -131,6 +156,17 @@ impl LeaseConnection {
         if let Ok(mut client) = self.client.try_lock() {
             self.send_releases(&mut client);
         }
+    }
+
+    /// Reports the reads of held leases, so that a file that stays open appears in `goosefs top`.
+    fn report_usage(&self, leases: &[Arc<FdLease>]) {
+        let Ok(mut client) = self.client.try_lock() else { return };
+        let held: Vec<_> = leases.iter().filter_map(|lease| lease.take_report()).take(REPORTED_LEASES_MAX).collect();
+        if !held.is_empty() {
+            // After a failure, the next report or the release includes these reads.
+            client.report_usage(held);
+        }
+        self.send_releases(&mut client);
     }
 
     fn send_releases(&self, client: &mut LeaseClient) {
@@ -240,20 +276,24 @@ impl LeaseTable {
         }
     }
 
-    /// Releases the leases that have expired at `now`. Returns whether any others remain.
+    /// Releases the leases that have expired at `now`, and reports the reads of the others. Returns whether any remain.
     fn release_expired(&mut self, now: Instant) -> bool {
-        let mut has_active = false;
+        let mut active = Vec::new();
         self.entries.retain(|_, entry| {
             let LeaseEntry::Leased(lease) = entry else { return true };
             let Some(lease) = lease.upgrade() else { return false };
             let is_expired = now.duration_since(lease.acquired) >= LEASE_LIFETIME;
             if is_expired {
                 lease.release();
+            } else {
+                active.push(lease);
             }
-            has_active |= !is_expired;
             !is_expired
         });
-        has_active
+        if let Some(lease) = active.first() {
+            lease.connection.report_usage(&active);
+        }
+        !active.is_empty()
     }
 }
 

@@ -28,7 +28,7 @@ pub use auth::assertion::{GroupCheck, MAX_ASSERTED_GROUPS, effective_groups, for
 pub use auth::channels::{Channels, MAX_KNOWN, MAX_OPEN, Registration};
 pub use auth::groups::{GROUPS_TTL, Groups, MAX_CACHED_USERS};
 pub use auth::identify::{AuthType, Identify, IdentifyService, IdentityRules, TOLERANT_METHODS, caller};
-pub use auth::keys::{Challenge, ClusterKey, Proof, SessionKey, Side, Transcript, WorkerToken};
+pub use auth::keys::{Challenge, ClusterKey, GrantKey, Proof, SessionKey, Side, Transcript, WorkerToken};
 pub use auth::login::Login;
 pub use auth::sasl::{Impersonation, MAX_PENDING_HANDSHAKES, Sasl};
 pub use clock::{SystemClock, SystemEntropy};
@@ -41,13 +41,15 @@ pub use grpc::routes::{Body, GrpcResponse, Routes};
 pub use native::{
     BlockConnection, Checksums, Content, ExpectedChecksums, FdLease, Keepalive, LeaseClient, LeaseHolder, LeaseSocket,
     LeaseUse, LeasedFile, LocalSocket, MAX_CALLS, MAX_LEASES_PER_REQUEST, NativeConnection, NativeService, Part, Parts,
-    ReadPriority, SEND_BYTES, WriteSink, WriteSinkFuture, crc32c, crc32c_append, is_in_memory, reserve_for_read, wire,
+    ReadPriority, ReceivedBytes, SEND_BYTES, WriteSink, WriteSinkFuture, crc32c, crc32c_append, is_in_memory,
+    reserve_for_read, wire,
 };
 pub use reason::{reason_of, received_status, with_reason};
 pub use retry::{Attempt, RetryPolicy, retry};
 pub use roster::{MasterPort, Roster};
 pub use server::calls::active_calls_on_thread;
 pub use server::latencies::CallLatencies;
+pub use server::limit::{OPERATOR_CONNECTIONS, RefusedConnections};
 pub use server::load_shedder::LoadShedder;
 pub use server::socket::Socket as Http2Socket;
 pub use server::{

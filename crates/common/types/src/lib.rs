@@ -5,6 +5,7 @@
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
 mod acl;
+mod activity;
 mod backoff;
 mod clock;
 pub mod crc;
@@ -18,6 +19,7 @@ mod id;
 mod path;
 mod policy;
 mod principal;
+mod printable;
 mod quirk;
 mod rate;
 mod reason;
@@ -37,6 +39,8 @@ mod user_table;
 static ALLOCATOR: testkit::fuzz::CountingAllocator = testkit::fuzz::CountingAllocator;
 
 pub use acl::{Acl, AclAction, AclChange, AclEntry, AclError, AclScope, AclTag};
+#[doc(hidden)]
+pub use activity::{Activity, ActivityRow, ActivityTable};
 pub use backoff::Backoff;
 pub use clock::{Clock, Entropy};
 pub use error::{ErrorKind, remedy, sentence};
@@ -50,6 +54,7 @@ pub use id::{
 pub use path::{GfsPath, MAX_DEPTH, MAX_NAME_BYTES, MAX_PATH_BYTES, Name, PathError};
 pub use policy::{CachePolicy, CacheShare, ChecksumKind, LoadMetadata, PersistenceState, ReadPolicy, WriteType};
 pub use principal::{Mode, Principal, Proof, Right};
+pub use printable::printable;
 pub use quirk::{Quirk, Quirks};
 pub use rate::{Pacer, RateKind};
 pub use reason::Reason;

@@ -49,7 +49,8 @@ impl Admission {
         self.fits(file_bytes) && !self.rules.second_use
     }
 
-    fn fits(&self, file_bytes: u64) -> bool {
+    /// Returns whether a file of this length may be cached at all.
+    pub fn fits(&self, file_bytes: u64) -> bool {
         self.rules.file_bytes_max.is_none_or(|max| file_bytes <= max)
     }
 }

@@ -73,6 +73,17 @@ pub struct HitRatioEstimates {
     pub estimates: Vec<Estimate>,
 }
 
+impl HitRatioEstimates {
+    /// A sample of this many reads supports advice.
+    pub const SAMPLED_READS_MIN: u64 = 1_000;
+
+    /// Returns whether estimates from `sampled` of `reads` support advice. A simulation of every read has no sampling
+    /// error, however few they are.
+    pub fn is_reliable(sampled: u64, reads: u64) -> bool {
+        sampled >= HitRatioEstimates::SAMPLED_READS_MIN.min(reads)
+    }
+}
+
 /// The estimate for one combination of policy and capacity. The current configuration is among the estimates.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct Estimate {

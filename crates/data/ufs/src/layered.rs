@@ -19,7 +19,7 @@ use crate::tags::Tags;
 use crate::version::{ObjectVersion, VersionPage, first_key};
 use async_trait::async_trait;
 use futures::future::BoxFuture;
-pub use metrics::{BUCKET_COUNT, LATENCY_BOUNDS_US, Metrics, VerbCounts};
+pub use metrics::{BUCKET_COUNT, LATENCY_BOUNDS_US, Metrics, ReadLoad, VerbCounts};
 pub(crate) use policy::RequestCost;
 pub use policy::RequestPolicy;
 pub use reachability::Reachability;
@@ -55,6 +55,8 @@ pub struct LayerOptions {
     pub calls_max: usize,
     /// Maximum number of open reads. They have their own permits, so slow readers do not delay other calls.
     pub streams_max: usize,
+    /// The setting that raises `calls_max` and `streams_max`, for the error of a request that waited too long.
+    pub limit_setting: Option<&'static str>,
     /// Maximum number of upload and copy requests in flight. Further requests wait. An idle writer holds no permit.
     pub writes_max: usize,
     /// Maximum number of concurrent parts of one upload or copy, unless a mount property overrides it.
@@ -76,6 +78,7 @@ impl Default for LayerOptions {
             backoff_max: Duration::from_secs(2),
             calls_max: 128,
             streams_max: 128,
+            limit_setting: None,
             writes_max: 64,
             parts_in_flight: 16,
             write_timeout: Duration::from_secs(40),
@@ -257,7 +260,8 @@ impl Core {
         match timeout(limit, pool.clone().acquire_owned()).await {
             Ok(permit) => Ok(permit.expect("the pools are never closed")),
             Err(_) => {
-                let message = "the limit of concurrent requests is reached".to_owned();
+                let remedy = self.options.limit_setting.map(|key| format!("; raise {key}")).unwrap_or_default();
+                let message = format!("the limit of concurrent requests is reached{remedy}");
                 Err(self.error(verb, key, Failure::Busy { words: message }))
             }
         }
@@ -291,14 +295,21 @@ impl Core {
     ) -> Result<T, UfsError> {
         let start_time = self.clock.monotonic();
         self.reachability.record_request(start_time);
+        let query = matches!(verb, Verb::Stat | Verb::List).then(|| self.reachability.begin_query(start_time));
         let operation = std::pin::pin!(operation);
         let outcome = tokio::select! {
             biased;
             failure = self.reachability.wait_for_refusal() => Err(self.error(verb, key, failure)),
             outcome = timeout(limit, operation) => outcome.unwrap_or_else(|_| Err(self.error(verb, key, timed_out(limit)))),
         };
+        if let Some(query) = query.filter(|_| outcome.is_ok()) {
+            query.succeed(self.clock.monotonic());
+        }
         self.reachability.record_outcome(outcome.as_ref().err());
         self.metrics.record(verb, self.clock.monotonic() - start_time, outcome.is_ok());
+        if verb == Verb::Read {
+            self.metrics.record_read(outcome.as_ref().err().map(UfsError::failure));
+        }
         outcome
     }
 

@@ -102,6 +102,15 @@ impl RateLimits {
         !self.is_empty() && kinds.iter().any(|kind| self.get(RateKey { mount: Some(mount), kind: *kind }).is_some())
     }
 
+    /// Returns the limits of `kinds` on the namespace that have delayed a caller in the `period` that ends now.
+    pub fn delaying(&self, mount: MountId, kinds: &[RateKind], period: Duration) -> Vec<Arc<RateLimiter>> {
+        if self.is_empty() {
+            return Vec::new();
+        }
+        let limiters = kinds.iter().flat_map(|kind| keys_of(mount, *kind)).filter_map(|key| self.get(key));
+        limiters.filter(|limiter| limiter.has_delayed_within(period)).collect()
+    }
+
     /// Waits until the limits of the namespace and of the cluster allow `amount`. Cancel-safe.
     pub async fn acquire(&self, mount: MountId, kind: RateKind, amount: u64) {
         if amount > 0 && self.per_second(mount, kind).is_some() {

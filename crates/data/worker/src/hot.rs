@@ -3,7 +3,7 @@
 //! Reads add to a table of demand, which is evaluated once per [`WINDOW`]. Heartbeats carry the result to the leader,
 //! which tells other workers to make an [`extra`] copy.
 
-mod backlog;
+pub(crate) mod backlog;
 pub(crate) mod extra;
 
 use crate::sharded::{SHARDS, Sharded, block_key};
@@ -88,7 +88,7 @@ impl HotBlocks {
         loop {
             sleep(WINDOW).await;
             let (window, now) = (self.close_window(), Instant::now());
-            let backlog = if window.blocks.is_empty() { 0 } else { backlog::connections(rpc_port).await };
+            let backlog = if window.blocks.is_empty() { 0 } else { backlog::measure(rpc_port).await.connections };
             *self.latest.lock() = window.hot_blocks(now - started, backlog);
             started = now;
         }

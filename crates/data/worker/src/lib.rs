@@ -7,6 +7,7 @@
 //! The worker takes under-store paths, lengths and write types from the master, never from a client. Data that fails
 //! its checksum is never treated as valid. See `design/block-store.md` and `design/formats/blocks.md`.
 
+mod activity;
 mod block_store;
 mod budget;
 mod compat;

@@ -9,9 +9,11 @@
 //! - `bypass` avoids a disk that hangs.
 //! - `refresh` resolves the file again when its metadata turns out to be stale.
 //! - `stats` counts hits and misses.
+//! - `activity` attributes bytes and waits to the reader and the directory.
 //! - `first_reads` collects the reads that drive automatic warming.
 //! - `throttle` applies the rate limits.
 
+mod activity;
 mod bypass;
 pub mod first_reads;
 mod lookup;
@@ -20,6 +22,7 @@ mod refresh;
 mod stats;
 mod throttle;
 
+use crate::activity::ActivityRecorder;
 use crate::block_store::{BlockStore, CorruptionFlag, Lease};
 use crate::error::WorkerError;
 use crate::hot::HotBlocks;
@@ -60,6 +63,7 @@ pub struct Reads {
     pub history: AccessHistory,
     pub first_reads: FirstReadLog,
     pub hot_blocks: Arc<HotBlocks>,
+    pub activity: Arc<ActivityRecorder>,
     pub incoming_copies: IncomingCopies,
     pub admission: Mutex<Admission>,
     pub metrics: Arc<Metrics>,
@@ -277,6 +281,7 @@ impl BlockRead {
         } else {
             self.phase = Phase::Starting;
         }
+        self.begin_wait();
         self.throttle().await;
         for _ in 0..CHUNK_ATTEMPTS_MAX {
             self.fill_window().await;
@@ -373,7 +378,7 @@ impl BlockRead {
         self.phase = Phase::Sending;
         self.disk.reset_timeout();
         self.advance_window();
-        Part { data, crcs, is_last: self.is_finished() }
+        Part { data, crcs, is_last: self.is_finished(), is_hit: self.stats.is_last_chunk_hit }
     }
 
     /// Computes `block_range` and `end_offset` from the file's metadata, and discards the prefetch window.
@@ -431,6 +436,7 @@ impl Drop for BlockRead {
         self.report_access_pattern();
         self.record_block_access();
         self.count_read();
+        self.record_unfinished_wait();
         self.record_first_read();
         self.settle_prefetch_budget();
         self.reads.metrics.active_reads.dec();

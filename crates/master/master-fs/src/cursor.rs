@@ -4,6 +4,7 @@
 use super::FileSystem;
 use super::objects::if_present;
 use crate::freshness::{Bound, Covered, Demand, Freshness, ListPlan, Omitted, PAGE_KEYS, just_before};
+use crate::waits::Wait;
 use master_shared::error::Error;
 use master_shared::level::{KeyedEntry, Level, Order, overtaking_prefixes};
 use meta::{Reject, Status};
@@ -285,7 +286,12 @@ impl<'a> Cursor<'a> {
         let limit = if is_for_this_call { PAGE_KEYS.min(2 * self.expected_entries + 16) } else { PAGE_KEYS };
         let limit = if self.order == Order::Names { PAGE_KEYS } else { limit };
         let plan = ListPlan { bound: open.bound, limit, tree: self.tree.as_ref(), may_list_ahead: !is_for_this_call };
+        let started = self.fs.shared().clock.monotonic();
         let covered = self.fs.cover(&directory, &from, plan).await?;
+        if covered.is_new {
+            let wait = Wait::for_listing(&directory, self.demand);
+            self.fs.record_wait(&self.principal.user, &directory.spot, wait, started);
+        }
         // A walk that needs a further page may need many more.
         self.expected_entries =
             if covered.is_new { self.expected_entries.saturating_mul(4).min(PAGE_KEYS) } else { self.expected_entries };

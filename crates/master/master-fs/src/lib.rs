@@ -34,6 +34,7 @@ mod sticky;
 mod store_keys;
 pub mod store_uploads;
 mod unpersisted;
+mod waits;
 pub mod walk;
 
 pub use crate::freshness::{Freshness, SyncTimes};

@@ -3,6 +3,7 @@
 use super::{FileSystem, Freshness};
 use super::{MAX_LIST_ATTEMPTS, changes_too_fast};
 use crate::freshness::{Demand, ListPlan};
+use crate::waits::Wait;
 use master_shared::error::Error;
 use master_shared::yielding::ENTRIES_PER_STEP;
 use meta::{Caller, Reject, Status};
@@ -32,7 +33,7 @@ impl FileSystem {
             let bound = self.listing_bound(&directory, demand);
             let is_strict = demand.fresh == Freshness::Once && bound.since == Some(demand.began);
             let plan = ListPlan { may_list_ahead: may_list_ahead && !is_strict, ..ListPlan::plain(bound) };
-            match self.cover_all(principal, directory, plan).await {
+            match self.cover_all(principal, directory, plan, demand).await {
                 // The directory is gone. The next attempt resolves the path again.
                 Err(Error::Rejected(Reject::NotFound(_) | Reject::ParentIsFile(_))) => {}
                 // A lookup has overtaken the listing, which would otherwise show its result without the earlier writes.
@@ -43,12 +44,23 @@ impl FileSystem {
         Err(changes_too_fast(path))
     }
 
-    async fn cover_all(&self, principal: &Principal, mut directory: Status, plan: ListPlan<'_>) -> Result<(), Error> {
+    async fn cover_all(
+        &self,
+        principal: &Principal,
+        mut directory: Status,
+        plan: ListPlan<'_>,
+        demand: Demand,
+    ) -> Result<(), Error> {
         let (path, mut position) = (directory.spot.path.clone(), Some(String::new()));
         self.caller(principal).check(types::Right::READ, &directory.spot.inode, &path)?;
         let was_loaded = directory.spot.inode.directory().is_some_and(|directory| directory.loaded);
         while let Some(after) = position {
-            position = self.cover(&directory, &after, plan).await?.until;
+            let started = self.shared().clock.monotonic();
+            let covered = self.cover(&directory, &after, plan).await?;
+            if covered.is_new {
+                self.record_wait(&principal.user, &directory.spot, Wait::for_listing(&directory, demand), started);
+            }
+            position = covered.until;
             if position.is_some() {
                 directory = self.known_directory(&path).await?;
             }

@@ -1,6 +1,7 @@
 //! Lookups by inode and by under-store URI.
 
 use super::{FileSystem, Freshness};
+use crate::waits::Wait;
 use master_shared::error::Error;
 use meta::{Caller, Mount, Reject, Status};
 use types::{GfsPath, InodeId, Principal, Right};
@@ -21,9 +22,11 @@ impl FileSystem {
             Ok(Some((status, checked.is_ok())))
         };
         let mut found = self.handle.read(find).await?;
+        let started = self.shared().clock.monotonic();
         if let Some((file, true)) = found.as_ref().filter(|(status, _)| !status.spot.inode.is_directory())
             && self.recheck(file, self.entry_bound(file, self.demand(Freshness::Once))).await?
         {
+            self.record_wait(&caller.user, &file.spot, Wait::Recheck, started);
             found = self.handle.read(find).await?;
         }
         let (status, is_visible) = found.ok_or_else(|| Error::NotFound(format!("{inode} does not exist")))?;

@@ -2,6 +2,7 @@
 
 use super::{FileSystem, MAX_LOOKUP_ATTEMPTS, store_keys};
 use crate::freshness::{Absence, Bound, Demand, Freshness};
+use crate::waits::Wait;
 use master_shared::error::Error;
 use meta::{Caller, Reject, Status};
 use types::{FileId, Fingerprint, GfsPath, InodeId, Principal, Right};
@@ -31,6 +32,7 @@ impl FileSystem {
         if demand.fresh == Freshness::Never {
             return Ok(current?);
         }
+        let started = self.shared().clock.monotonic();
         let depends_on_modes = match &current {
             Ok(status) => !caller.superuser && status.mount.has_modes(),
             Err(reject) => !caller.superuser && matches!(reject, Reject::Denied { .. } | Reject::NotFound(_)),
@@ -53,6 +55,9 @@ impl FileSystem {
             Err(_) => false,
         };
         if has_rechecked {
+            if let Ok(status) = &current {
+                self.record_wait(&caller.user, &status.spot, Wait::for_known_entry(demand), started);
+            }
             current = read().await?;
         }
         if let Err(Reject::NotFound(_)) = current
@@ -66,12 +71,15 @@ impl FileSystem {
             let is_strict = self.needs_current_absence(&Status::of(resolved.clone()), path, demand);
             // A recheck may have removed an entry that another kind of object has replaced.
             let absence = if is_strict || has_rechecked { Absence::Verified } else { Absence::ByPolicy };
+            let started = self.shared().clock.monotonic();
             self.find_missing(path, &resolved, demand, absence).await?;
             if is_strict {
                 // Another call may have loaded the path, with a request that is older than this call.
                 Box::pin(self.recheck_path(path, demand)).await?;
             }
             current = read().await?;
+            let entry = current.as_ref().map_or(resolved.last(), |status| &status.spot);
+            self.record_wait(&caller.user, entry, Wait::Store, started);
         }
         Ok(current?)
     }

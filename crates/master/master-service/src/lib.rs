@@ -4,6 +4,7 @@
 //! the audit log and exports the metrics.
 
 pub mod access_keys;
+mod activity;
 pub mod admin;
 pub mod audit_log;
 pub mod authentication;
@@ -18,6 +19,7 @@ pub mod file_system;
 pub mod files;
 mod freshness;
 mod generations;
+mod grants;
 pub mod health;
 pub mod identity;
 pub mod jobs;

@@ -6,6 +6,7 @@ use proto::grpc::MetricType;
 use proto::grpc::metric::metrics_master_client_service_server::MetricsMasterClientService;
 use proto::grpc::metric::*;
 use tonic::{Request, Response, Status};
+use types::{Activity, GfsPath};
 
 /// The Hadoop client's counter of bytes that it read through the original connector.
 const CONNECTOR_FALLBACK: &str = "BytesReadFallback";
@@ -19,6 +20,7 @@ impl MetricsMasterClientService for ClientMetrics {
         request: Request<MetricsHeartbeatPRequest>,
     ) -> Result<Response<MetricsHeartbeatPResponse>, Status> {
         self.0.shared().must_lead()?;
+        let user = require_principal(&request).map(|principal| principal.user.clone()).unwrap_or_default();
         let options = request.into_inner().options.unwrap_or_default();
         for metric in options.client_metrics.iter().flat_map(|client| &client.metrics) {
             let is_counter = metric.metric_type == MetricType::Counter as i32;
@@ -26,6 +28,8 @@ impl MetricsMasterClientService for ClientMetrics {
                 self.0.shared().metrics.clients.add(name, value);
                 if name == CONNECTOR_FALLBACK {
                     self.0.savings.ledger.add_connector_fallback(value as u64);
+                    let activity = Activity { direct_bytes: value as u64, ..Activity::default() };
+                    self.0.shared().record_activity(&user, &GfsPath::root(), activity);
                 }
             }
         }

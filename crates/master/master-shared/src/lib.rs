@@ -6,6 +6,7 @@
 //! leader rebuilds them. Background services keep their own state.
 
 pub mod access_tracking;
+pub mod activity;
 pub mod admission;
 mod authority;
 mod cached_bytes;
@@ -82,6 +83,7 @@ pub struct Shared {
     pub authority: Authority,
     pub groups: Arc<rpc::Groups>,
     pub metrics: Metrics,
+    pub activity: activity::ActivityHistory,
 
     // The replicated state, as far as this master has applied it.
     pub state: Published<dyn meta::Store>,
@@ -142,6 +144,7 @@ impl Shared {
             authority,
             groups: new_groups(clock.clone()),
             metrics: Metrics::default(),
+            activity: activity::ActivityHistory::default(),
             state,
             counters: RwLock::default(),
             applied: AtomicU64::new(applied.0),

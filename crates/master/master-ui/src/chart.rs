@@ -1,4 +1,6 @@
-//! Draws time series as inline SVG. The style sheet recolours labels and grid lines for the dark theme.
+//! Draws charts as inline SVG. The style sheet recolours labels and grid lines for the dark theme.
+
+pub mod hit_ratio_curve;
 
 use super::widgets::Period;
 use maud::{Markup, PreEscaped, html};

@@ -19,6 +19,7 @@ pub struct Section {
 
 pub const OVERVIEW: Section = Section { title: "Overview", path: "/", needs_login: false, needs_leader: true };
 pub const FILES: Section = Section { title: "Files", path: "/files", needs_login: true, needs_leader: true };
+pub const ACTIVITY: Section = Section { title: "Activity", path: "/activity", ..FILES };
 pub const NAMESPACES: Section = Section { title: "Namespaces", path: "/namespaces", ..FILES };
 pub const JOBS: Section = Section { title: "Jobs", path: "/jobs", ..FILES };
 pub const SYNC_POINTS: Section = Section { title: "Sync points", path: "/sync-points", ..FILES };
@@ -26,7 +27,7 @@ pub const WORKERS: Section = Section { title: "Workers", path: "/workers", ..OVE
 pub const MASTERS: Section = Section { title: "Masters", path: "/masters", needs_login: false, needs_leader: false };
 pub const SETTINGS: Section = Section { title: "Settings", path: "/settings", needs_login: true, needs_leader: false };
 
-const NAVIGATION: [Section; 8] = [OVERVIEW, FILES, NAMESPACES, JOBS, SYNC_POINTS, WORKERS, MASTERS, SETTINGS];
+const NAVIGATION: [Section; 9] = [OVERVIEW, ACTIVITY, FILES, NAMESPACES, JOBS, SYNC_POINTS, WORKERS, MASTERS, SETTINGS];
 
 pub fn page(visit: &Visit, current: Option<&Section>, content: &Markup) -> Response {
     let (config, is_leader) = (&visit.shared().config, visit.shared().leads());

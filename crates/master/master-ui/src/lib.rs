@@ -85,6 +85,7 @@ impl Ui {
 pub fn routes(ui: Arc<Ui>) -> Router {
     Router::new()
         .merge(page(&layout::OVERVIEW, pages::overview::render))
+        .merge(page(&layout::ACTIVITY, pages::activity::render))
         .merge(page(&layout::FILES, pages::files::render))
         .merge(page(&layout::NAMESPACES, pages::namespaces::render))
         .merge(page(&layout::JOBS, pages::jobs::render))

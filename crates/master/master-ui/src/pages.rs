@@ -1,5 +1,6 @@
 //! One module for each page. Each renders the content of `main`.
 
+pub mod activity;
 pub mod files;
 mod followed_tables;
 pub mod jobs;

@@ -4,7 +4,7 @@ use super::layout;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use std::time::Duration;
 
-pub use types::size as bytes;
+pub use types::{printable, size as bytes};
 
 const ESCAPED_IN_QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.');
 pub const HIDDEN: &str = "******";
@@ -45,19 +45,6 @@ pub fn without_userinfo(text: &str) -> String {
         }
     }
     hidden
-}
-
-/// Escapes control characters and those that reorder text, which could disguise a name.
-pub fn printable(text: &str) -> String {
-    let mut printable = String::with_capacity(text.len());
-    for c in text.chars() {
-        if c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}') {
-            printable.extend(c.escape_default());
-        } else {
-            printable.push(c);
-        }
-    }
-    printable
 }
 
 /// Returns the largest binary unit that does not exceed `bytes`, and its size.

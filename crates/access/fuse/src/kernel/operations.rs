@@ -3,6 +3,8 @@
 use super::{Kernel, RESENT, negotiate};
 use crate::budget::length_of;
 use crate::error::Result;
+use crate::metrics::INSPECT;
+use crate::statistics::{STATE_XATTR, STATISTICS_XATTR};
 use crate::vfs::{NewMode, SetAttributes, WriteKind};
 use client::files::{Existing, Lock, LockKind, XattrMode};
 use fuser::{
@@ -23,8 +25,8 @@ impl Filesystem for Kernel {
     }
 
     fn destroy(&self) {
-        self.requests.unfinished.close();
-        self.runtime.block_on(self.requests.unfinished.wait());
+        self.requests.changes.close();
+        self.runtime.block_on(self.requests.changes.wait());
     }
 
     fn interrupt(&self, _: &Request, request: RequestId) -> Result<()> {
@@ -188,7 +190,7 @@ impl Filesystem for Kernel {
     }
 
     fn open(&self, request: &Request, id: INodeNo, flags: OpenFlags, _: bool, reply: ReplyOpen) {
-        self.serve(request, "open", reply, |vfs, caller| async move { vfs.open(caller, id, flags).await });
+        self.serve_open(request, id, flags, reply);
     }
 
     fn read(
@@ -294,7 +296,8 @@ impl Filesystem for Kernel {
             return reply.error(Errno::NO_XATTR);
         }
         let name = name.to_owned();
-        self.serve(request, "getxattr", reply, |vfs, caller| async move {
+        let operation = if name == STATISTICS_XATTR || name == STATE_XATTR { INSPECT } else { "getxattr" };
+        self.serve(request, operation, reply, |vfs, caller| async move {
             Ok((vfs.with_current_node(caller, id, Box::pin(vfs.getxattr(caller, id, &name))).await?, size))
         });
     }

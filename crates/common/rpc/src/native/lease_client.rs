@@ -10,7 +10,7 @@ use crate::server::MAX_MESSAGE_BYTES;
 use crate::status::status;
 use bytes::BytesMut;
 use prost::Message;
-use proto::internal::{BorrowBlocks, LentBlock, LentBlocks};
+use proto::internal::{BorrowBlocks, HeldLease, LentBlock, LentBlocks};
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
 use std::collections::VecDeque;
 use std::fs::File;
@@ -52,6 +52,8 @@ pub struct LeasedFile {
     pub is_in_memory: bool,
     /// The checksums of the whole file. The reader must verify the data against them.
     pub sums: Checksums,
+    /// This many bytes were fetched and have not been read yet, so their first read is no hit.
+    pub unread_bytes: u64,
 }
 
 impl LeaseClient {
@@ -128,11 +130,17 @@ impl LeaseClient {
     /// Pairs `block` with the next received descriptor. If the process reached its descriptor limit, the last
     /// descriptors are missing.
     fn leased_file(&mut self, block: LentBlock) -> Option<LeasedFile> {
-        let LentBlock { loan: lease_id, length, crcs } = block;
+        let LentBlock { loan: lease_id, length, crcs, unread_bytes } = block;
         let file = if lease_id == 0 { None } else { self.files.pop_front() }?;
         // Reject a file whose checksums do not cover its length.
         let checksums = Checksums::parse(length, crcs)?;
-        Some(LeasedFile { loan: lease_id, is_in_memory: is_in_memory(&file), file: file.into(), sums: checksums })
+        Some(LeasedFile {
+            loan: lease_id,
+            is_in_memory: is_in_memory(&file),
+            file: file.into(),
+            sums: checksums,
+            unread_bytes,
+        })
     }
 
     /// Releases leases without blocking. Returns false if the message could not be sent, in which case the caller must
@@ -143,15 +151,23 @@ impl LeaseClient {
 
     /// Like [`LeaseClient::release`], but also reports the reads of each lease.
     pub fn release_with_usage(&mut self, leases: &[(u64, LeaseUse)]) -> bool {
-        if self.is_busy {
-            return false;
-        }
-        let message = BorrowBlocks {
+        self.try_send(&BorrowBlocks {
             returned: leases.iter().map(|(lease_id, _)| *lease_id).collect(),
             read_bytes: leases.iter().map(|(_, usage)| usage.bytes).collect(),
             reads: leases.iter().map(|(_, usage)| usage.reads).collect(),
             ..BorrowBlocks::default()
-        };
+        })
+    }
+
+    /// Reports all reads so far of leases that are still held. Returns false if the message could not be sent at once.
+    pub fn report_usage(&mut self, held: Vec<HeldLease>) -> bool {
+        self.try_send(&BorrowBlocks { held, ..BorrowBlocks::default() })
+    }
+
+    fn try_send(&mut self, message: &BorrowBlocks) -> bool {
+        if self.is_busy {
+            return false;
+        }
         let mut out = BytesMut::new();
         put(&mut out, Kind::Borrow, 0, NO_CALL, &message.encode_to_vec());
         match self.stream.try_write(&out) {

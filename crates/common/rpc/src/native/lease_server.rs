@@ -57,6 +57,11 @@ pub struct FdLease {
 pub trait LeaseHolder: Send {
     /// Receives the client's reads so far. Never called for a client of an earlier release, which reports none.
     fn report(&mut self, _usage: LeaseUse) {}
+
+    /// Returns the bytes of the block that were fetched and have not been read yet.
+    fn unread_bytes(&self) -> u64 {
+        0
+    }
 }
 
 impl LeaseHolder for () {}
@@ -238,12 +243,17 @@ impl LeaseSession {
                 }
                 Err(error) => return Err(io::Error::other(error)),
             };
-            let BorrowBlocks { blocks, returned, by_part, reports_reads, read_bytes, reads } =
+            let BorrowBlocks { blocks, returned, by_part, reports_reads, read_bytes, reads, held } =
                 BorrowBlocks::decode(frame.body).map_err(io::Error::other)?;
             let mut usages = read_bytes.into_iter().zip(reads).map(|(bytes, reads)| LeaseUse { bytes, reads });
             for lease_id in &returned {
                 if let (Some((_, mut holder)), Some(usage)) = (self.leases.remove(lease_id), usages.next()) {
                     holder.report(usage);
+                }
+            }
+            for report in held {
+                if let Some((_, holder)) = self.leases.get_mut(&report.lease) {
+                    holder.report(LeaseUse { bytes: report.read_bytes, reads: report.reads });
                 }
             }
             if !blocks.is_empty() {
@@ -292,12 +302,13 @@ impl LeaseSession {
                 response.blocks.push(LentBlock::default());
                 continue;
             };
+            let unread_bytes = holder.unread_bytes();
             self.last_lease_id += 1;
             self.leases.insert(self.last_lease_id, (Instant::now(), holder));
             files.push(file);
             let length = checksums.bytes();
             let crcs = if by_part { checksums.crcs().to_vec() } else { checksums.covering(&(0..length)).crcs };
-            response.blocks.push(LentBlock { loan: self.last_lease_id, length, crcs });
+            response.blocks.push(LentBlock { loan: self.last_lease_id, length, crcs, unread_bytes });
         }
         put(&mut out, Kind::Lent, 0, call, &response.encode_to_vec());
         let sent = send_with_descriptors(&self.stream, &out, &files).await?;

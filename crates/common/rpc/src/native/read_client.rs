@@ -2,7 +2,8 @@
 
 use super::bulk::{FrameReader, MAX_PART_BYTES, ReadError, write};
 use super::client::{Handshaken, connect_and_handshake, decode_fault, handshake};
-use super::wire::{FrameError, HEADER_BYTES, Header, Kind, LAST, NO_CALL, put};
+use super::received::ReceivedBytes;
+use super::wire::{FrameError, HEADER_BYTES, HIT, Header, Kind, LAST, NO_CALL, put};
 use crate::auth::login::Login;
 use crate::error::Error;
 use crate::status::{status, transport_error};
@@ -221,7 +222,9 @@ impl BlockConnection {
         let call = self.last_call_id - (self.pending - 1);
         if header.kind == Kind::Data && header.call == call {
             let is_last = header.number & LAST != 0;
+            let count = if header.number & HIT != 0 { ReceivedBytes::count_hit } else { ReceivedBytes::count_miss };
             let (data, _) = header.into_data(body).map_err(|error| self.corrupt_frame_error(error))?;
+            count(data.len() as u64);
             if is_last {
                 self.pending -= 1;
                 self.has_ended = !data.is_empty();

@@ -4,7 +4,9 @@
 
 use super::bulk::{FrameReader, ReadError, write, write_from_file};
 use super::server::{Caller, NativeService, put_fault};
-use super::wire::{Frame, FrameError, Kind, NO_CALL, next_is, put, put_data_header, put_pieces_header, take};
+use super::wire::{
+    Frame, FrameError, HIT, Kind, LAST, NO_CALL, next_is, put, put_data_header, put_pieces_header, take,
+};
 use crate::server::{Core, send_and_close};
 use crate::status::status;
 use crate::stream::Stream;
@@ -82,6 +84,8 @@ pub struct Part {
     pub crcs: Vec<u32>,
     /// Whether this is the last part of the read.
     pub is_last: bool,
+    /// Whether most of the data was a cache hit.
+    pub is_hit: bool,
 }
 
 /// The stream of a read's parts. An error ends it.
@@ -205,17 +209,18 @@ impl BlockSession {
             let part = match part {
                 Some(Ok(part)) => part,
                 Some(Err(error)) => return Ok(self.send_fault(call, &error).await.map(|()| true)?),
-                None => Part { data: Bytes::new().into(), crcs: Vec::new(), is_last: true },
+                None => Part { data: Bytes::new().into(), crcs: Vec::new(), is_last: true, is_hit: false },
             };
             self.out.clear();
+            let flags = if part.is_last { LAST } else { 0 } | if part.is_hit { HIT } else { 0 };
             match &part.data {
                 Content::Bytes(bytes) => {
-                    put_data_header(&mut self.out, call, part.is_last, &part.crcs, bytes);
+                    put_data_header(&mut self.out, call, flags, &part.crcs, bytes);
                     self.send(bytes).await?;
                 }
                 Content::File { file, offset, bytes } => {
                     assert!(!part.crcs.is_empty(), "zero-copy data must have checksums");
-                    put_pieces_header(&mut self.out, call, part.is_last, &part.crcs, *bytes);
+                    put_pieces_header(&mut self.out, call, flags, &part.crcs, *bytes);
                     write_from_file(&mut self.stream, &self.out, file, *offset, *bytes).await?;
                 }
             }

@@ -5,7 +5,7 @@
 //! | 0..4 | length of the body |
 //! | 4 | kind |
 //! | 5 | 0 |
-//! | 6..8 | method (call), status code, then reason (fault), flags [`LAST`] and [`BY_PIECE`] (data), otherwise 0 |
+//! | 6..8 | method (call), status code, then reason (fault), flags [`LAST`], [`BY_PIECE`], [`HIT`] (data), otherwise 0 |
 //! | 8..12 | call id, or 0 outside a call |
 //! | 12..16 | CRC32C of bytes 0..12 and the body; with [`BY_PIECE`], only the body's leading checksums are covered |
 
@@ -28,6 +28,8 @@ const CRC_OFFSET: usize = 12;
 pub(super) const LAST: u16 = 1;
 /// Data frame flag: the body starts with the CRC32C of each piece of the data.
 pub(super) const BY_PIECE: u16 = 2;
+/// Data frame flag: the data was a cache hit. Earlier releases neither set nor read it.
+pub(super) const HIT: u16 = 4;
 /// The bytes covered by one piece checksum. The last piece may be shorter.
 pub const PIECE_BYTES: usize = 64 << 10;
 const CRC_BYTES: usize = 4;
@@ -155,19 +157,19 @@ pub fn put_with(
 ///
 /// - `crcs`: the checksums of the pieces of `data`, for the peer to verify. If empty, the frame checksum covers the
 ///   data.
-pub(super) fn put_data_header(out: &mut BytesMut, call: u32, is_last: bool, crcs: &[u32], data: &[u8]) {
+pub(super) fn put_data_header(out: &mut BytesMut, call: u32, flags: u16, crcs: &[u32], data: &[u8]) {
     if !crcs.is_empty() {
-        return put_pieces_header(out, call, is_last, crcs, data.len());
+        return put_pieces_header(out, call, flags, crcs, data.len());
     }
     let start = out.len();
-    put_header(out, Kind::Data, if is_last { LAST } else { 0 }, call);
+    put_header(out, Kind::Data, flags, call);
     finish_header(&mut out[start..], data.len(), data);
 }
 
 /// Like [`put_data_header`], for `bytes` of data that are not in memory. `crcs` are the checksums of their pieces.
-pub(super) fn put_pieces_header(out: &mut BytesMut, call: u32, is_last: bool, crcs: &[u32], bytes: usize) {
+pub(super) fn put_pieces_header(out: &mut BytesMut, call: u32, flags: u16, crcs: &[u32], bytes: usize) {
     let start = out.len();
-    put_header(out, Kind::Data, BY_PIECE | if is_last { LAST } else { 0 }, call);
+    put_header(out, Kind::Data, BY_PIECE | flags, call);
     crcs.iter().for_each(|crc| out.put_u32_le(*crc));
     finish_header(&mut out[start..], bytes, &[]);
 }
@@ -391,7 +393,7 @@ mod tests {
             let crcs: Vec<u32> = data.chunks(PIECE_BYTES).map(crc32c::crc32c).collect();
             for crcs in [&[][..], &crcs] {
                 let mut frame = BytesMut::new();
-                put_data_header(&mut frame, 7, true, crcs, &data);
+                put_data_header(&mut frame, 7, LAST, crcs, &data);
                 frame.extend_from_slice(&data);
                 let header = frame.split_to(HEADER_BYTES);
                 let decoded = Header::read(header.first_chunk().expect("the header is complete"), 1 << 20)
@@ -423,7 +425,7 @@ mod tests {
         let data = vec![7; 3 * PIECE_BYTES + 9];
         let crcs: Vec<u32> = data.chunks(PIECE_BYTES).map(crc32c::crc32c).collect();
         let mut frame = BytesMut::new();
-        put_data_header(&mut frame, 7, true, &crcs, &data);
+        put_data_header(&mut frame, 7, LAST, &crcs, &data);
         frame.extend_from_slice(&data);
         let header = frame.split_to(HEADER_BYTES);
         let decoded =

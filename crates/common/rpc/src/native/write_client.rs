@@ -57,7 +57,7 @@ impl BlockConnection {
             let (header, body) = early_response?;
             return Err(self.fail_write(header, body));
         }
-        put_data_header(&mut self.out, self.last_call_id, false, crcs, data);
+        put_data_header(&mut self.out, self.last_call_id, 0, crcs, data);
         self.send_buffered(data).await
     }
 

@@ -62,7 +62,7 @@ fn parts(request: &ReadBlock, waiting: Arc<AtomicUsize>) -> Parts {
             } else {
                 vec![]
             };
-            Ok(Part { data: data.into(), crcs, is_last: next == end })
+            Ok(Part { data: data.into(), crcs, is_last: next == end, is_hit: true })
         });
         offset = next;
         part
@@ -302,7 +302,7 @@ async fn zero_copy_reads_work_and_detect_a_truncated_file() {
     let part = move |socket: usize| {
         let crcs = content(7)[socket..socket + PART_BYTES].chunks(PIECE_BYTES).map(crc32c::crc32c).collect();
         let data = Content::File { file: source.clone(), offset: socket as u64, bytes: PART_BYTES };
-        Ok(Part { data, crcs, is_last: socket + PART_BYTES == BLOCK_BYTES })
+        Ok(Part { data, crcs, is_last: socket + PART_BYTES == BLOCK_BYTES, is_hit: true })
     };
     let lease_socket = LeaseSocket::bind(None).expect("bind the socket");
     let server = start_native(Setup::default(), |service| {

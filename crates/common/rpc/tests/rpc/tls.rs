@@ -121,8 +121,12 @@ fn serve(security: &Security, role: Role) -> TestServer {
     let (mut file, data) = (tempfile::tempfile().expect("a file"), data());
     file.write_all(&data).expect("written");
     let crcs = data.chunks(PIECE_BYTES).map(rpc::crc32c).collect();
-    let part =
-        Part { data: Content::File { file: Arc::new(file), offset: 0, bytes: data.len() }, crcs, is_last: false };
+    let part = Part {
+        data: Content::File { file: Arc::new(file), offset: 0, bytes: data.len() },
+        crcs,
+        is_last: false,
+        is_hit: true,
+    };
     let leases = LeaseSocket::bind(None).expect("a socket");
     let socket = leases.address().to_owned();
     let native = NativeService::new(Identify::new(rules, Channels::in_memory(), groups), Impersonation::none())

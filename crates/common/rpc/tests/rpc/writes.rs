@@ -81,7 +81,7 @@ fn server() -> (TestServer, Arc<Mutex<WriteLog>>) {
     let shared_log = log.clone();
     let started = start_native(Setup::default(), |service| {
         let service = service.with_reads(|_, _, _| {
-            let part = Part { data: Bytes::from_static(b"read").into(), crcs: Vec::new(), is_last: true };
+            let part = Part { data: Bytes::from_static(b"read").into(), crcs: Vec::new(), is_last: true, is_hit: true };
             stream::once(async { Ok(part) }).boxed()
         });
         service.with_writes(move |request, caller| {

@@ -1,6 +1,6 @@
 //! Atomic counters of under-store requests.
 
-use crate::error::Verb;
+use crate::error::{Failure, Verb};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -20,6 +20,15 @@ pub struct Metrics {
     verbs: [Counters; Verb::ALL.len()],
     /// Set for a store that does not count its own requests.
     meter: OnceLock<Arc<UsageMeter>>,
+    read_load: parking_lot::Mutex<ReadLoad>,
+}
+
+/// The read requests of some period, including retries.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct ReadLoad {
+    pub reads: u64,
+    /// The store refused these because it was busy.
+    pub throttled_reads: u64,
 }
 
 #[derive(Default)]
@@ -63,6 +72,11 @@ impl Metrics {
         }
     }
 
+    /// Returns the read requests since the last call.
+    pub fn take_read_load(&self) -> ReadLoad {
+        std::mem::take(&mut self.read_load.lock())
+    }
+
     pub(super) fn attach_meter(&self, meter: Arc<UsageMeter>) {
         self.meter.get_or_init(|| meter);
     }
@@ -78,6 +92,12 @@ impl Metrics {
         if let Some(meter) = self.meter.get() {
             meter.add(billed_request(verb));
         }
+    }
+
+    pub(super) fn record_read(&self, failure: Option<&Failure>) {
+        let mut load = self.read_load.lock();
+        load.reads += 1;
+        load.throttled_reads += u64::from(matches!(failure, Some(Failure::Busy { .. })));
     }
 
     pub(super) fn record_retry(&self, verb: Verb) {

@@ -30,6 +30,8 @@ pub struct RateLimiter {
     /// The fair lock is the queue. Only its holder reserves and sleeps.
     credit: tokio::sync::Mutex<Credit>,
     is_retired: watch::Sender<bool>,
+    /// The end of the latest delay that this limit has imposed.
+    delayed_until: Mutex<Option<Instant>>,
 }
 
 /// The reservations from a bucket since its limit was set.
@@ -73,6 +75,7 @@ impl RateLimiter {
             bucket: Mutex::default(),
             credit: tokio::sync::Mutex::new(Credit { amount: 0, usable_at: now, next_coordinator_call: now }),
             is_retired: watch::Sender::new(false),
+            delayed_until: Mutex::default(),
         }
     }
 
@@ -99,7 +102,19 @@ impl RateLimiter {
             bucket.recent.pop_front();
         }
         bucket.recent.push_back(Reservation { due: now + delay, amount });
+        self.record_delay(delay);
         delay
+    }
+
+    /// Returns whether this limit has delayed a caller in the `period` that ends now.
+    pub fn has_delayed_within(&self, period: Duration) -> bool {
+        self.delayed_until.lock().is_some_and(|until| until.elapsed() <= period)
+    }
+
+    fn record_delay(&self, delay: Duration) {
+        if !delay.is_zero() {
+            *self.delayed_until.lock() = Instant::now().checked_add(delay);
+        }
     }
 
     pub fn usage(&self) -> RateUsage {
@@ -136,6 +151,7 @@ impl RateLimiter {
         if credit.amount < amount {
             let wanted = (amount - credit.amount).max(self.per_second / RESERVATIONS_PER_SECOND);
             let delay = self.reserve_in_cluster(&mut credit, wanted).await;
+            self.record_delay(delay);
             credit.amount += wanted;
             credit.usable_at = Instant::now() + delay;
         }

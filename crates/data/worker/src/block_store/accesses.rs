@@ -25,6 +25,11 @@ impl BlockStore {
         self.inner.blocks.take_unread(block, bytes)
     }
 
+    /// Returns the bytes of a block that have arrived from its under store and have not been read.
+    pub fn unread_bytes(&self, block: BlockId) -> u64 {
+        self.inner.blocks.unread(block)
+    }
+
     /// Records that a user's load includes `bytes` of a block, if it is cached. A slow load takes several steps.
     pub fn record_load(&self, block: BlockId, bytes: u64) {
         if let Some(summary) = self.inner.blocks.summary(block).filter(|summary| summary.class == Class::Evictable) {

@@ -242,6 +242,10 @@ impl BlockTable {
         }
     }
 
+    pub fn unread(&self, block: BlockId) -> u64 {
+        self.shard(block).unread_bytes.get(&block).copied().unwrap_or(0)
+    }
+
     /// Takes the buffered uses, oldest first. Needs the state lock, as do all the following methods.
     pub fn take_uses(&self) -> BufferedUses {
         let mut all = BufferedUses::default();

@@ -1,7 +1,7 @@
 //! Looks up file metadata and permissions at the master, by container.
 //!
 //! Results stay in bounded caches for the lifetime that the master specifies. Values supplied by clients are not
-//! trusted.
+//! trusted, unless the leader has signed them as a read grant.
 
 use super::MasterLink;
 use super::resolve_batch::ResolveBatcher;
@@ -23,7 +23,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use types::{
-    BlockId, Clock, ContainerId, ErrorKind, Fingerprint, Mode, Monotonic, MountId, Principal, Proof, Reason, WriteType,
+    BlockId, Clock, ContainerId, ErrorKind, Fingerprint, GfsPath, Mode, Monotonic, MountId, Principal, Proof, Reason,
+    WriteType,
 };
 use ufs::Condition;
 
@@ -57,6 +58,8 @@ pub struct ResolvedFile {
     pub mount: MountId,
     /// The key under which the mount's store has or will have the content. `None` if the file exists only in the cache.
     pub key: Option<String>,
+    /// The directory under which reads are counted. It is the root if the master is of an earlier release.
+    pub directory: GfsPath,
     pub is_persisted: bool,
     /// The generation was replaced or removed, and only its cached blocks remain.
     pub is_cached_remnant: bool,
@@ -126,6 +129,7 @@ impl ResolvedFile {
         Ok(ResolvedFile {
             container: ContainerId(response.container),
             mount: MountId(response.mount),
+            directory: GfsPath::parse(&response.directory).unwrap_or_else(|_| GfsPath::root()),
             is_persisted: response.persisted,
             is_cached_remnant: response.persisted && response.key.is_empty(),
             key: (!response.key.is_empty()).then_some(response.key),
@@ -240,6 +244,19 @@ impl Resolver {
                 Ok(cached)
             }
         }
+    }
+
+    /// Caches the result of the client's own lookup, so that [`Resolver::for_read`] need not repeat it. Returns `None` and
+    /// changes nothing if the grant is not valid for this caller and container.
+    pub fn accept_grant(&self, caller: &Principal, container: ContainerId, signed: &[u8]) -> Option<()> {
+        let now = self.clock.monotonic();
+        let users = self.groups.table();
+        let permission = ReadPermission { users_version: users.version, ..self.permission(caller, container).ok()? };
+        let grant = self.link.grant_verifier.read().as_ref()?.verify(signed, caller, &users)?;
+        let file = ResolvedFile::from_wire(grant.file).ok().filter(|file| file.container == container)?;
+        self.files.lock(container.0).insert(container, Arc::new(file));
+        self.permissions.lock(container.0).insert(permission, now + grant.remaining);
+        Some(())
     }
 
     /// Resolves a file for reading and replaces its cached metadata, which the caller has found to be stale.

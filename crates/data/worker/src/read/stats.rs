@@ -26,6 +26,10 @@ pub(super) struct ReadStats {
     missed_bytes: u64,
     /// The read as a whole is a hit until one of its chunks is a miss.
     outcome: CacheOutcome,
+    /// Whether most bytes of the latest chunk were hits.
+    pub(super) is_last_chunk_hit: bool,
+    /// The start of the wait for the next chunk, if the read counts as activity.
+    pub(super) waiting_since: Option<Instant>,
 }
 
 impl ReadStats {
@@ -39,6 +43,8 @@ impl ReadStats {
             last_demand_at: None,
             missed_bytes: 0,
             outcome: CacheOutcome::Hit,
+            is_last_chunk_hit: false,
+            waiting_since: None,
         }
     }
 }
@@ -69,6 +75,10 @@ impl BlockRead {
             self.stats.namespace.count_bytes(bytes, missed_bytes, self.backing());
             if is_hit && missed_bytes > 0 {
                 metrics.read_prefetched_bytes.inc_by(missed_bytes);
+            }
+            self.stats.is_last_chunk_hit = missed_bytes <= bytes / 2;
+            if let Some(since) = self.stats.waiting_since.take() {
+                self.record_chunk(bytes, missed_bytes, outcome, since.elapsed());
             }
         }
         if !self.has_returned_bytes() {
@@ -131,7 +141,7 @@ impl BlockRead {
         }
     }
 
-    fn is_for_client(&self) -> bool {
+    pub(super) fn is_for_client(&self) -> bool {
         !self.spec.is_load && !self.spec.is_for_peer
     }
 

@@ -45,5 +45,6 @@ impl BlockRead {
         let end = (self.next_offset + self.allowance.chunk_bytes).min(self.end_offset).max(start);
         rates.acquire(mount, RateKind::Bandwidth, end - start).await;
         self.allowance.end_offset = end;
+        self.record_limit_wait();
     }
 }

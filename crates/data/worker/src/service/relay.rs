@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 use tracing::debug;
-use types::{BlockId, MountId, Principal, RateKind};
+use types::{Activity, BlockId, GfsPath, MountId, Principal, RateKind};
 
 /// How long a read of a persisted block waits for the master or the holder, before it turns to the store.
 const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -23,6 +23,7 @@ pub struct Relay {
     reads: Arc<Reads>,
     user: String,
     mount: MountId,
+    directory: GfsPath,
     /// Offset up to which bandwidth has been acquired.
     allowed_end: u64,
     pub block: BlockId,
@@ -64,7 +65,20 @@ impl Relay {
         let mount = file.mount;
         reads.rates.acquire(mount, RateKind::Requests, 1).await;
         let allowed_end = remaining.start;
-        Ok(Some(Relay { reads, user, mount, allowed_end, block, remaining, holders, stream: None, patience }))
+        let directory = file.directory.clone();
+        reads.activity.record(&user, &directory, Activity { reads: 1, ..Activity::default() });
+        Ok(Some(Relay {
+            reads,
+            user,
+            mount,
+            directory,
+            allowed_end,
+            block,
+            remaining,
+            holders,
+            stream: None,
+            patience,
+        }))
     }
 
     /// Returns the next chunk. Returns `None` at the end, and when all holders have failed.
@@ -77,6 +91,9 @@ impl Relay {
             match timeout(self.patience, self.next_from(&holder)).await {
                 Ok(Ok(Some(data))) => {
                     self.remaining.start += data.len() as u64;
+                    // The holder does not count the reads of other workers.
+                    let activity = Activity { cache_bytes: data.len() as u64, ..Activity::default() };
+                    self.reads.activity.record(&self.user, &self.directory, activity);
                     return Some(data);
                 }
                 Ok(Err(error)) => debug!(block = %self.block, error = %error.sentence(), "cannot relay the block"),

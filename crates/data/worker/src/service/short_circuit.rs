@@ -12,7 +12,7 @@ use futures::future::join_all;
 use rpc::{FdLease, LeaseHolder, LeaseUse};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use types::{BlockId, Principal, RateKind, Usage};
+use types::{Activity, BlockId, GfsPath, Principal, RateKind, Usage};
 
 /// At most 1/N of the worker's capacity may be leased at once, which leaves the rest for new blocks.
 const LEASED_DIVISOR: u64 = 4;
@@ -33,8 +33,12 @@ struct LeasedBlock {
     leased_bytes: Arc<AtomicU64>,
     stats: Arc<NamespaceStats>,
     backing: Backing,
-    /// The client's reads of the block. Unless the client reports them, one read of the whole block is assumed.
-    usage: LeaseUse,
+    user: String,
+    directory: GfsPath,
+    /// The reads that the client has reported. Without any report, one read of the whole block is assumed.
+    usage: Option<LeaseUse>,
+    /// The reported bytes that were no hits.
+    missed_bytes: u64,
     first_read: Option<FirstRead>,
 }
 
@@ -46,21 +50,37 @@ struct FirstRead {
 
 impl LeaseHolder for LeasedBlock {
     fn report(&mut self, usage: LeaseUse) {
-        self.usage = usage;
+        let earlier = self.usage.replace(usage).unwrap_or_default();
+        let bytes = usage.bytes.saturating_sub(earlier.bytes);
+        let reads = usage.reads.saturating_sub(earlier.reads);
+        if bytes == 0 {
+            return;
+        }
+        let missed_bytes = self.reads.store.count_read(self.lease.id(), bytes).unwrap_or(0);
+        self.missed_bytes += missed_bytes;
+        self.reads.metrics.read_prefetched_bytes.inc_by(missed_bytes);
+        self.stats.count_bytes(bytes, missed_bytes, self.backing);
+        self.stats.count_reads(reads, missed_bytes == 0, self.backing);
+        self.stats.usage.add(Usage { short_circuit_bytes: bytes, ..Usage::default() });
+        let cache_bytes = bytes - missed_bytes;
+        let activity = Activity { reads, cache_bytes, prefetched_bytes: missed_bytes, ..Activity::default() };
+        self.reads.activity.record(&self.user, &self.directory, activity);
+    }
+
+    fn unread_bytes(&self) -> u64 {
+        self.reads.store.unread_bytes(self.lease.id())
     }
 }
 
 impl Drop for LeasedBlock {
     fn drop(&mut self) {
-        let LeaseUse { bytes, reads } = self.usage;
-        let missed_bytes = self.reads.store.count_read(self.lease.id(), bytes).unwrap_or(0);
-        if bytes > 0 {
-            self.lease.record_read(0..bytes.min(PASSES_MAX * self.bytes), missed_bytes);
+        if self.usage.is_none() {
+            self.report(LeaseUse { bytes: self.bytes, reads: 1 });
         }
-        self.reads.metrics.read_prefetched_bytes.inc_by(missed_bytes);
-        self.stats.count_bytes(bytes, missed_bytes, self.backing);
-        self.stats.count_reads(reads, missed_bytes == 0, self.backing);
-        self.stats.usage.add(Usage { short_circuit_bytes: bytes, ..Usage::default() });
+        let bytes = self.usage.unwrap_or_default().bytes;
+        if bytes > 0 {
+            self.lease.record_read(0..bytes.min(PASSES_MAX * self.bytes), self.missed_bytes.min(bytes));
+        }
         self.leased_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
         if let Some(first) = self.first_read.as_ref().filter(|_| bytes >= self.bytes) {
             self.reads.report_first_read(&first.caller, &first.file, false);
@@ -136,7 +156,10 @@ impl ShortCircuit {
             leased_bytes: Arc::clone(&self.leased_bytes),
             stats: self.reads.metrics.spaces.stats_of_mount(resolved.mount),
             backing: if resolved.key.is_some() { Backing::UnderStore } else { Backing::CacheOnly },
-            usage: LeaseUse { bytes: length, reads: 1 },
+            user: caller.user.clone(),
+            directory: resolved.directory.clone(),
+            usage: None,
+            missed_bytes: 0,
             first_read,
         };
         Some(FdLease { file, sums: checksums, hold: Box::new(holder) })

@@ -2,12 +2,15 @@
 //!
 //! Mount descriptions are refreshed from the master periodically. Credentials are never logged.
 
+mod proof;
+
 use crate::error::WorkerError;
 use crate::master_client::MasterLink;
 use crate::metrics::Metrics;
 use crate::mount_info::MountInfo;
 use hashbrown::HashMap;
 use parking_lot::Mutex;
+use proto::admin::StoreLoad;
 use proto::internal::MountQuirks;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -34,6 +37,9 @@ pub struct Mounted {
     pub(super) direct: Arc<dyn UnderStore>,
     pub(super) reachability: Arc<Reachability>,
     pub(super) info: Arc<MountInfo>,
+    /// When a local store was last compared with the leader's.
+    compared_at: Arc<Mutex<Option<Monotonic>>>,
+    requests: Arc<ufs::Metrics>,
     fetched_at: Monotonic,
     /// The value of [`Mounts::generation`] before the settings were fetched.
     generation: u64,
@@ -134,6 +140,15 @@ impl Mounts {
         self.open.lock().iter().filter(|(_, mounted)| is_silent(mounted)).map(|(mount, _)| *mount).collect()
     }
 
+    /// Returns the read requests of each store since the last call.
+    pub fn take_loads(&self) -> Vec<StoreLoad> {
+        let take = |(mount, mounted): (&MountId, &Mounted)| {
+            let load = mounted.requests.take_read_load();
+            StoreLoad { mount: mount.0, reads: load.reads, throttled_reads: load.throttled_reads }
+        };
+        self.open.lock().iter().map(take).filter(|load| load.reads > 0).collect()
+    }
+
     /// Drops the store of a deleted mount.
     pub(super) fn forget(&self, mount: MountId) {
         self.open.lock().remove(&mount);
@@ -182,10 +197,12 @@ impl Mounts {
         let layered = layered.rate_limited(Arc::clone(&self.rates), mount);
         let reachability = Arc::clone(layered.reachability());
         let mounted = Mounted {
+            requests: Arc::clone(layered.metrics()),
             store: Arc::new(layered),
             direct,
             reachability,
             info: Arc::new(info),
+            compared_at: Arc::default(),
             fetched_at: now,
             generation,
         };

@@ -157,6 +157,7 @@ impl Master {
             promotes: false,
             has_cached_blocks: false,
             has_quota: false,
+            directory: String::new(),
             preview: Default::default(),
             sole_worker: state.sole_worker,
         })
@@ -314,6 +315,13 @@ impl WorkerMaster for Master {
         let state = self.state.lock();
         let unneeded = state.files.get(&block.container().0).is_none_or(|file| !file.key.is_empty());
         Ok(Response::new(FindCopiesResponse { addresses: state.copies.clone(), unneeded }))
+    }
+
+    async fn find_marker(
+        &self,
+        _: Request<proto::internal::FindMarkerRequest>,
+    ) -> Result<Response<proto::internal::FindMarkerResponse>, Status> {
+        Err(Status::unimplemented("this master is of an earlier release"))
     }
 
     async fn mount(&self, request: Request<MountRequest>) -> Result<Response<MountResponse>, Status> {

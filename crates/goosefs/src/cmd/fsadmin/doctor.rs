@@ -1,4 +1,4 @@
-//! `goosefs fsadmin doctor`: one file per category.
+//! `goosefs doctor` and `goosefs fsadmin doctor`: one file per category.
 
 mod buckets;
 mod capabilities;
@@ -7,6 +7,7 @@ mod damage;
 mod keys;
 mod leftovers;
 mod metadata;
+mod paths;
 pub(super) mod persists;
 mod problems;
 mod quarantine;
@@ -15,12 +16,14 @@ mod rights;
 mod security;
 mod servers;
 mod settings;
+mod speed;
 mod storage;
 mod stores;
 mod sync;
 mod upgrade;
 
 use crate::cmd::local::connectable_address;
+use crate::cmd::place::Place;
 use crate::cmd::{CommandResult, Context};
 use clap::ValueEnum;
 use client::{ClientConfig, FileSystem};
@@ -29,7 +32,7 @@ use proto::admin::Server;
 use serde_json::json;
 use std::process::ExitCode;
 use tokio::sync::OnceCell;
-use types::Clock;
+use types::{Clock, GfsPath};
 
 #[derive(clap::Args, Debug)]
 #[command(
@@ -47,10 +50,25 @@ pub struct Args {
     json: bool,
 }
 
+#[derive(clap::Args, Debug)]
+#[command(
+    after_help = "Examples:\n  goosefs doctor\n  goosefs doctor /lake/sales/part-0\n  goosefs doctor ~/data             the cluster behind a mount\n\nExits with 1 if it finds a problem. `goosefs fsadmin doctor` runs single checks."
+)]
+pub struct PathArgs {
+    /// Also read this path, and check only its store from the workers. It may be a local path on a mount
+    #[arg(value_name = "PATH")]
+    place: Option<Place>,
+    /// Print one JSON document
+    #[arg(long)]
+    json: bool,
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum, Debug)]
 enum Category {
     /// Unavailable or lagging masters, lost workers, blocked drains and failing audit logs
     Servers,
+    /// Workers that this host cannot reach, stores that a worker cannot reach, and local stores that are not shared
+    Paths,
     /// Nearly full disks of masters, caches full of unevictable data, and cache disks that other files occupy
     Capacity,
     /// Storage directories that workers have taken out of service
@@ -83,6 +101,8 @@ enum Category {
     Settings,
     /// An upgrade that is not final yet; it does not affect the exit code
     Upgrade,
+    /// Causes of slow reads in the last five minutes; they do not affect the exit code
+    Speed,
     /// Inconsistent metadata records; runs only on request
     Metadata,
 }
@@ -111,15 +131,64 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
     let fs = context.connect().await?;
     let findings = match args.category {
         Some(category) => vec![check(&fs, &OnceCell::new(), category, args.repair).await?],
-        None => routine_checks(&fs).await?,
+        None => callers_checks(&fs, None).await?,
     };
+    Ok(print(&findings, args.json))
+}
+
+pub async fn run_at(args: &PathArgs, context: &Context) -> CommandResult {
+    let findings = match &args.place {
+        Some(place) => {
+            let located = place.locate(context).await?;
+            let fs = located.context.connect_at(&[&located.path]).await?;
+            callers_checks(&fs, Some(&located.path.path)).await?
+        }
+        None => callers_checks(&context.connect().await?, None).await?,
+    };
+    Ok(print(&findings, args.json))
+}
+
+fn print(findings: &[(&str, Finding)], json: bool) -> ExitCode {
     let is_healthy = findings.iter().all(|(_, finding)| finding.is_healthy);
-    if args.json {
-        println!("{}", to_json(&findings, is_healthy));
+    if json {
+        println!("{}", to_json(findings, is_healthy));
     } else {
-        print!("{}", format_text(&findings));
+        print!("{}", format_text(findings));
     }
-    Ok(if is_healthy { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    if is_healthy { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// Runs the routine checks that the caller is allowed to, names the others, and proves the data path.
+async fn callers_checks(fs: &FileSystem, path: Option<&GfsPath>) -> anyhow::Result<Vec<(&'static str, Finding)>> {
+    let is_denied = |error: &client::Error| error.kind() == types::ErrorKind::Denied;
+    let servers = OnceCell::new();
+    let mut findings = Vec::new();
+    let mut skipped = Vec::new();
+    for category in routine_categories() {
+        match Box::pin(check(fs, &servers, category, false)).await {
+            Err(error) if error.downcast_ref().is_some_and(is_denied) => {
+                skipped.extend(category.to_possible_value().map(|value| value.get_name().to_owned()));
+            }
+            finding => findings.push(finding?),
+        }
+    }
+    findings.push(("paths", Box::pin(paths::check(fs, path)).await?));
+    if !skipped.is_empty() {
+        let text = format!(
+            "These checks need a superuser, and were skipped: {}.\nTo include them, run doctor as the masters' \
+             account, or as a user in goosefs.security.superusers.\n",
+            skipped.join(", ")
+        );
+        findings.push(("skipped", Finding { healthy_summary: "", is_healthy: true, text, document: skipped.into() }));
+    }
+    Ok(findings)
+}
+
+/// Returns the categories that are cheap enough for monitoring. The metadata audit reads every record, and the proof
+/// of the paths costs a request for each pair of a worker and a store.
+fn routine_categories() -> Vec<Category> {
+    let all = Category::value_variants().iter().copied();
+    all.filter(|category| !matches!(category, Category::Metadata | Category::Paths)).collect()
 }
 
 /// Returns the checks for the web UI's overview, which runs them as a client of its own master.
@@ -143,12 +212,11 @@ pub fn for_web_ui(config: &::master::MasterConfig) -> Doctor {
     })
 }
 
-/// Checks every category except the metadata audit, which reads every record. `fsadmin report`, the web UI and the
-/// leader's `/metrics/doctor` show these results too.
+/// Runs the checks that `fsadmin report`, the web UI and the leader's `/metrics/doctor` show.
 pub(super) async fn routine_checks(fs: &FileSystem) -> anyhow::Result<Vec<(&'static str, Finding)>> {
     let (mut findings, servers) = (Vec::new(), OnceCell::new());
-    for category in Category::value_variants().iter().filter(|category| **category != Category::Metadata) {
-        findings.push(check(fs, &servers, *category, false).await?);
+    for category in routine_categories() {
+        findings.push(check(fs, &servers, category, false).await?);
     }
     Ok(findings)
 }
@@ -171,6 +239,7 @@ async fn check(
     let servers = || listed.get_or_try_init(|| list_servers(fs));
     Ok(match category {
         Category::Servers => ("servers", servers::finding(&fs.master_info().await?, servers().await?)),
+        Category::Paths => ("paths", Box::pin(paths::check(fs, None)).await?),
         Category::Capacity => ("capacity", capacity::finding(&fs.master_info().await?, servers().await?)),
         Category::Storage => ("storage", storage::check(fs).await?),
         Category::Keys => ("keys", keys::check(fs).await?),
@@ -187,6 +256,7 @@ async fn check(
         Category::Security => ("security", security::finding(servers().await?, rpc::SystemClock.unix())),
         Category::Settings => ("settings", if_supported(fs.setting_warnings().await, settings::finding)?),
         Category::Upgrade => ("upgrade", if_supported(fs.upgrade_status().await, upgrade::finding)?),
+        Category::Speed => ("speed", if_supported(fs.activity(None).await, speed::finding)?),
         Category::Metadata => ("metadata", metadata::check(fs, repair).await?),
     })
 }

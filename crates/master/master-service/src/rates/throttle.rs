@@ -11,7 +11,7 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
-use types::{ErrorKind, GfsPath, MountId, Principal, RateKind, Right};
+use types::{Activity, ErrorKind, GfsPath, MountId, Principal, RateKind, Right};
 
 /// Maximum delayed calls of one namespace on one connection. The connection's other slots stay free for other calls.
 const DELAYED_CALLS_MAX: usize = rpc::MAX_CALLS / 2;
@@ -27,6 +27,13 @@ pub struct Throttle {
 struct QueueKey {
     connection: Option<SocketAddr>,
     mount: MountId,
+}
+
+/// An operation that counts towards the limit of a namespace.
+struct Operation {
+    mount: MountId,
+    /// The directory under which its wait is counted.
+    directory: GfsPath,
 }
 
 /// Counts a call as delayed until it is dropped.
@@ -46,13 +53,16 @@ impl Throttle {
 
     /// Returns the namespace whose limit an operation on `path` counts towards. A user who may not enter the namespace
     /// is about to be refused, and must not use up its limit.
-    fn limited_mount(&self, principal: &Principal, path: &str) -> Option<MountId> {
+    fn limited_operation(&self, principal: &Principal, path: &str) -> Option<Operation> {
         let rates = &self.shared.rates;
-        let mount = rates.mount_of(&GfsPath::parse(path).ok()?)?;
+        let path = GfsPath::parse(path).ok()?;
+        let mount = rates.mount_of(&path)?;
         rates.limits.per_second(mount.id, RateKind::Requests)?;
         let caller = self.shared.authority.caller(principal);
         let top = self.shared.state.read(|read| meta::status(read, &caller, &mount.path)).ok()?.ok()?;
-        caller.check(Right::EXECUTE, &top.spot.inode, &mount.path).is_ok().then_some(mount.id)
+        caller.check(Right::EXECUTE, &top.spot.inode, &mount.path).ok()?;
+        let directory = path.parent().filter(|_| path != mount.path).unwrap_or(path);
+        Some(Operation { mount: mount.id, directory })
     }
 
     fn enqueue(&self, key: QueueKey) -> Result<DelayedCall<'_>, Status> {
@@ -70,11 +80,19 @@ impl Throttle {
     }
 
     /// Acquires the operations one by one, so that a batch takes turns with other callers.
-    fn wait(&self, connection: Option<SocketAddr>, mounts: Vec<MountId>) -> BoxFuture<'_, Result<(), Status>> {
+    fn wait(
+        &self,
+        connection: Option<SocketAddr>,
+        user: String,
+        operations: Vec<Operation>,
+    ) -> BoxFuture<'_, Result<(), Status>> {
         Box::pin(async move {
-            for mount in mounts {
+            for Operation { mount, directory } in operations {
                 let _delayed = self.enqueue(QueueKey { connection, mount })?;
+                let started = self.shared.clock.monotonic();
                 self.shared.rates.limits.acquire(mount, RateKind::Requests, 1).await;
+                let limit_wait_us = Activity::micros(self.shared.clock.monotonic() - started);
+                self.shared.record_activity(&user, &directory, Activity { limit_wait_us, ..Activity::default() });
             }
             Ok(())
         })
@@ -92,12 +110,12 @@ impl<Q: Audited<R>, R: Send + 'static> Observer<Q, R> for Throttle {
             return serve(request);
         }
         let paths = Call::first_paths(method, |call| request.get_ref().describe(call));
-        let principal = rpc::caller(request.extensions()).ok();
-        let mounts: Vec<MountId> = paths.iter().filter_map(|path| self.limited_mount(principal?, path)).collect();
-        if mounts.is_empty() {
+        let Ok(principal) = rpc::caller(request.extensions()) else { return serve(request) };
+        let operations: Vec<_> = paths.iter().filter_map(|path| self.limited_operation(principal, path)).collect();
+        if operations.is_empty() {
             return serve(request);
         }
-        let allowed = self.wait(request.remote_addr(), mounts);
+        let allowed = self.wait(request.remote_addr(), principal.user.clone(), operations);
         // The handler does nothing until it is polled.
         let reply = serve(request);
         Box::pin(serve_after(allowed, reply))

@@ -2,6 +2,7 @@
 //! completion of uploads.
 
 use super::WorkerService;
+use master_shared::Shared;
 use master_shared::error::Error;
 use master_shared::streams::StreamKind;
 use meta::{
@@ -214,7 +215,7 @@ impl WorkerService {
                 self.announce_stream(resolved).await?;
             }
         }
-        let mut response = self.describe(&status, file, request.access());
+        let mut response = describe(shared, &status, file, request.access());
         if request.access() == Access::Read && request.container != 0 {
             let content = self.fs.checks.previews.take(resolved.inode.container, shared.clock.monotonic());
             response.preview = content.unwrap_or_default().into();
@@ -282,63 +283,65 @@ impl WorkerService {
                 let shared = &self.handle.shared;
                 shared.streams.lock().record_report(successor.spot.inode.container, shared.clock.monotonic());
             }
-            response.successor = Some(Box::new(self.describe(&successor, file, Access::Read)));
+            response.successor = Some(Box::new(describe(&self.handle.shared, &successor, file, Access::Read)));
         }
         Ok(())
     }
+}
 
-    fn describe(&self, status: &FileStatus, file: &File, access: Access) -> ResolveResponse {
-        let (shared, resolved) = (&self.handle.shared, &status.spot);
-        let (extension, draft) = (resolved.inode.extension(), resolved.inode.extension().draft.as_deref());
-        let may_be_stored = match file.complete {
-            true => meta::reaches_store(file.write_type),
-            false => meta::may_stream(file.write_type, shared.feature_level()),
-        };
-        let persisted = file.persistence == PersistenceState::Persisted;
-        // Only a fingerprint can tell the object of a retained generation from its successor at the same key.
-        let is_only_cached = extension.retention.is_some() && file.fingerprint.is_none();
-        let in_store = !is_only_cached && (persisted || file.write_type.is_through() || access == Access::Write);
-        ResolveResponse {
-            container: resolved.inode.container.0,
-            mount: resolved.mount.0,
-            key: if in_store { resolved.key.to_string() } else { String::new() },
-            fingerprint: convert::fingerprint::to_wire(file.fingerprint.as_ref()),
-            length: file.length,
-            block_bytes: file.block_bytes,
-            complete: file.complete,
-            write_type: file.write_type.number(),
-            persisted,
-            has_cached_blocks: shared.locations.has(resolved.inode.container),
-            cacheable: status.mount.allows_caching(&resolved.path)
-                && (access == Access::Write || status.mount.read_policy != Some(ReadPolicy::NoCache)),
-            right_valid_ms: u32::try_from(shared.config.right_valid.as_millis()).unwrap_or(u32::MAX),
-            owner: draft.map_or(&resolved.inode.owner, |draft| &draft.owner).to_string(),
-            upload: draft.map(|draft| UploadOptions {
-                if_absent: draft.if_absent,
-                if_fingerprint: convert::fingerprint::to_wire(draft.replaces.as_ref()),
-                // Headers that were loaded from the replaced object may not be writable.
-                headers: extension
-                    .headers
-                    .clone()
-                    .into_iter()
-                    .filter(|it| ufs::check_headers(it).is_ok())
-                    .flatten()
-                    .collect(),
-                base: None,
-                uploaded: file.closed.as_ref().map(|(fingerprint, length)| UploadedObject {
-                    fingerprint: convert::fingerprint::to_wire(fingerprint.as_ref()),
-                    length: *length,
-                }),
+/// Returns the metadata that a worker needs for a file. The caller must check permissions.
+pub(crate) fn describe(shared: &Shared, status: &FileStatus, file: &File, access: Access) -> ResolveResponse {
+    let resolved = &status.spot;
+    let (extension, draft) = (resolved.inode.extension(), resolved.inode.extension().draft.as_deref());
+    let may_be_stored = match file.complete {
+        true => meta::reaches_store(file.write_type),
+        false => meta::may_stream(file.write_type, shared.feature_level()),
+    };
+    let persisted = file.persistence == PersistenceState::Persisted;
+    // Only a fingerprint can tell the object of a retained generation from its successor at the same key.
+    let is_only_cached = extension.retention.is_some() && file.fingerprint.is_none();
+    let in_store = !is_only_cached && (persisted || file.write_type.is_through() || access == Access::Write);
+    ResolveResponse {
+        container: resolved.inode.container.0,
+        mount: resolved.mount.0,
+        key: if in_store { resolved.key.to_string() } else { String::new() },
+        fingerprint: convert::fingerprint::to_wire(file.fingerprint.as_ref()),
+        length: file.length,
+        block_bytes: file.block_bytes,
+        complete: file.complete,
+        write_type: file.write_type.number(),
+        persisted,
+        has_cached_blocks: shared.locations.has(resolved.inode.container),
+        cacheable: status.mount.allows_caching(&resolved.path)
+            && (access == Access::Write || status.mount.read_policy != Some(ReadPolicy::NoCache)),
+        right_valid_ms: u32::try_from(shared.config.right_valid.as_millis()).unwrap_or(u32::MAX),
+        owner: draft.map_or(&resolved.inode.owner, |draft| &draft.owner).to_string(),
+        upload: draft.map(|draft| UploadOptions {
+            if_absent: draft.if_absent,
+            if_fingerprint: convert::fingerprint::to_wire(draft.replaces.as_ref()),
+            // Headers that were loaded from the replaced object may not be writable.
+            headers: extension
+                .headers
+                .clone()
+                .into_iter()
+                .filter(|it| ufs::check_headers(it).is_ok())
+                .flatten()
+                .collect(),
+            base: None,
+            uploaded: file.closed.as_ref().map(|(fingerprint, length)| UploadedObject {
+                fingerprint: convert::fingerprint::to_wire(fingerprint.as_ref()),
+                length: *length,
             }),
-            group: resolved.inode.group.to_string(),
-            mode: u32::from(resolved.inode.store_mode().bits()),
-            stays_in_cache: file.persistence == PersistenceState::NotPersisted && !may_be_stored,
-            promotes: status.mount.read_policy.is_some_and(ReadPolicy::promotes),
-            sole_worker: shared.addresses.live_count() == 1,
-            successor: None,
-            has_quota: false,
-            preview: Default::default(),
-        }
+        }),
+        group: resolved.inode.group.to_string(),
+        mode: u32::from(resolved.inode.store_mode().bits()),
+        stays_in_cache: file.persistence == PersistenceState::NotPersisted && !may_be_stored,
+        promotes: status.mount.read_policy.is_some_and(ReadPolicy::promotes),
+        sole_worker: shared.addresses.live_count() == 1,
+        successor: None,
+        has_quota: false,
+        directory: resolved.path.parent().map(|parent| parent.as_str().to_owned()).unwrap_or_default(),
+        preview: Default::default(),
     }
 }
 

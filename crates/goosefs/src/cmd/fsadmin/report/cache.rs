@@ -9,6 +9,7 @@ use proto::admin::{CacheEstimate, EvictionReportResponse};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt;
+use tier::HitRatioEstimates;
 use types::CachePolicy;
 
 /// The minimum gain in hit ratio, in percentage points, for recommending another policy. It is well above the error of
@@ -16,8 +17,8 @@ use types::CachePolicy;
 const MIN_POLICY_GAIN: u64 = 5;
 /// The minimum gain for recommending more capacity. It is higher because capacity costs money.
 const MIN_CAPACITY_GAIN: u64 = 10;
-/// The minimum number of sampled reads for any recommendation.
-const MIN_SAMPLED_READS: u64 = 1_000;
+/// With fewer sampled reads, the lack of a better alternative proves nothing.
+const MIN_SAMPLED_READS: u64 = HitRatioEstimates::SAMPLED_READS_MIN;
 
 pub async fn run(fs: &FileSystem, json: bool) -> anyhow::Result<()> {
     let reports = fetch_cache_reports(fs).await?;
@@ -141,7 +142,8 @@ impl HitStats {
     /// otherwise picks the smallest capacity that helps.
     fn advice(&self) -> Option<String> {
         let is_clear_gain = |hits: u64, percent: u64| {
-            self.sampled >= MIN_SAMPLED_READS && hits.saturating_sub(self.baseline) >= self.volume / 100 * percent
+            HitRatioEstimates::is_reliable(self.sampled, self.reads)
+                && hits.saturating_sub(self.baseline) >= (self.volume / 100 * percent).max(1)
         };
         let comparison = |condition: &str, hits: u64| {
             let (estimated, current) = (self.percent(hits), self.percent(self.baseline));
@@ -151,6 +153,8 @@ impl HitStats {
             Alternative::Policy(class) => Some((class, *hits)),
             Alternative::Capacity(_) => None,
         });
+        // The adaptive policy needs some reads to choose its mode, so a short run does not compare policies fairly.
+        let policies = policies.filter(|_| self.sampled >= MIN_SAMPLED_READS);
         if let Some((class, hits)) =
             policies.max_by_key(|(_, hits)| *hits).filter(|(_, hits)| is_clear_gain(*hits, MIN_POLICY_GAIN))
         {

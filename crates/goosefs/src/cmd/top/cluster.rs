@@ -1,0 +1,125 @@
+//! The busiest directories and users of a cluster.
+
+use super::screen::{self, Screen, Size};
+use super::{Output, REFRESH_INTERVAL, advice};
+use crate::cmd::CommandResult;
+use crate::output;
+use client::FileSystem;
+use proto::admin::{GetActivityResponse, NamedActivity};
+use proto::convert;
+use serde_json::{Value, json};
+use std::io::Write;
+use std::process::ExitCode;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+use types::{Activity, ErrorKind, printable};
+
+const LIVE_PERIOD: Duration = Duration::from_secs(10);
+const SINGLE_PERIOD: Duration = Duration::from_secs(60);
+/// After this time without a response, the live view stops showing old figures.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The lines of the live view that show no directory or user.
+const FIXED_LINES: usize = 9;
+const HEADER: [[&str; 10]; 2] = [
+    ["", "READS", "", "CACHE", "PREFETCH", "STORE", "STORE", "RECHECK", "LIMIT", "CACHE"],
+    ["DIRECTORY", "/s", "HITS", "/s", "/s", "/s", "WAIT", "WAIT", "WAIT", "WAIT"],
+];
+
+pub async fn show(fs: &FileSystem, period: Option<Duration>, output: &Output) -> CommandResult {
+    let fetch = async || fs.activity(period.or(Some(SINGLE_PERIOD))).await.map_err(explain);
+    let text = match output {
+        Output::Live(screen) => return show_live(fs, period.unwrap_or(LIVE_PERIOD), screen).await,
+        Output::Json => to_json(&fetch().await?).to_string(),
+        Output::Text => {
+            let report = fetch().await?;
+            format!("{}\n{}", to_text(&report, Size::UNLIMITED), advice::to_text(&report.diagnoses))
+        }
+    };
+    writeln!(std::io::stdout(), "{}", text.trim_end())?;
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn show_live(fs: &FileSystem, period: Duration, screen: &Screen) -> CommandResult {
+    loop {
+        let view = match timeout(RESPONSE_TIMEOUT, fs.activity(Some(period))).await {
+            Ok(Ok(report)) => to_text(&report, screen.size()) + &advice_line(&report),
+            Ok(Err(error)) if !error.kind().is_transient() => return Err(explain(error)),
+            Ok(Err(_)) | Err(_) => "No leader responds; retrying.".to_owned(),
+        };
+        screen.draw(&view)?;
+        sleep(REFRESH_INTERVAL).await;
+    }
+}
+
+fn explain(error: client::Error) -> anyhow::Error {
+    if error.kind() == ErrorKind::Unimplemented {
+        return anyhow::anyhow!("the leader does not count reads by directory; upgrade it to 0.5.0 or later");
+    }
+    error.into()
+}
+
+fn advice_line(report: &GetActivityResponse) -> String {
+    let mut causes: Vec<&str> = report.diagnoses.iter().map(|diagnosis| diagnosis.cause.as_str()).collect();
+    causes.sort_unstable();
+    causes.dedup();
+    if causes.is_empty() {
+        String::new()
+    } else {
+        format!("\nSlow reads: {}. --once shows the remedy.", causes.join(", "))
+    }
+}
+
+fn to_text(report: &GetActivityResponse, size: Size) -> String {
+    let seconds = report.period_ms as f64 / 1_000.0;
+    let users = report.only_user.as_deref().map_or_else(|| "all users".to_owned(), printable);
+    let title = format!("Reads of {users} in the last {seconds:.0} s");
+    if report.directories.is_empty() {
+        return format!("{title}: none.\n");
+    }
+    let line_count = size.height.saturating_sub(FIXED_LINES).max(2);
+    let user_count = report.users.len().min(line_count.div_ceil(3));
+    let named = |it: &NamedActivity| row(&it.name, convert::activity::from_wire(it.counts), seconds);
+    let mut rows = HEADER.map(|line| line.map(str::to_owned).to_vec()).to_vec();
+    rows.extend(report.directories.iter().take(line_count - user_count).map(named));
+    rows.push(row("(total)", convert::activity::from_wire(report.total), seconds));
+    rows.extend([vec![String::new()], vec!["USER".to_owned()]]);
+    rows.extend(report.users.iter().take(user_count).map(named));
+    format!("{title}\n\n{}", screen::table(rows, size.width))
+}
+
+fn row(name: &str, activity: Activity, seconds: f64) -> Vec<String> {
+    let rate = |bytes: u64| output::size((bytes as f64 / seconds) as u64);
+    let wait = |micros: u64| format!("{:.1}s", micros as f64 / 1e6);
+    vec![
+        if name.is_empty() { "(others)" } else { name }.to_owned(),
+        format!("{:.0}", (activity.reads as f64 / seconds).ceil()),
+        output::ratio(activity.hit_ratio()),
+        rate(activity.cache_bytes),
+        rate(activity.prefetched_bytes),
+        rate(activity.missed_bytes()),
+        wait(activity.store_wait_us),
+        wait(activity.recheck_wait_us),
+        wait(activity.limit_wait_us),
+        wait(activity.cache_wait_us),
+    ]
+}
+
+fn to_json(report: &GetActivityResponse) -> Value {
+    let named = |key: &str, row: &NamedActivity| {
+        let mut document = json!(convert::activity::from_wire(row.counts));
+        document[key] = json!(row.name);
+        document
+    };
+    let hit_ratios = report.hit_ratios.iter().map(|it| {
+        json!({ "capacityPercent": it.capacity_percent, "capacityBytes": it.capacity_bytes, "hitRatio": it.hit_ratio })
+    });
+    json!({
+        "periodMs": report.period_ms,
+        "onlyUser": report.only_user,
+        "total": convert::activity::from_wire(report.total),
+        "directories": report.directories.iter().map(|row| named("path", row)).collect::<Value>(),
+        "users": report.users.iter().map(|row| named("user", row)).collect::<Value>(),
+        "advice": advice::to_json(&report.diagnoses),
+        "hitRatios": hit_ratios.collect::<Value>(),
+    })
+}

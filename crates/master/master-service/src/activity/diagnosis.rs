@@ -1,0 +1,288 @@
+//! Names the causes of slow reads, each with its evidence and the command that removes it.
+//!
+//! The reads of each user in each namespace are judged separately, so that a large healthy job does not hide a small
+//! slow one. Waiting for the store is no finding by itself, because every cold read does that.
+
+use master_shared::Shared;
+use master_shared::activity::{HISTORY, Interval};
+use master_shared::error::Error;
+use master_ufs::ledger::Advice;
+use meta::Mount;
+use proto::admin::{Diagnosis, StoreLoad};
+use std::collections::BTreeMap;
+use types::{Activity, ActivityRow, FreshnessPolicy, GfsPath, RateKind, ReadPolicy, printable, size};
+
+/// A wait matters if it is this long in total, and at least 1/[`WAIT_DIVISOR`] of a workload's waits.
+const WAIT_US_MIN: u64 = 2_000_000;
+const WAIT_DIVISOR: u64 = 4;
+/// Fewer bytes than this explain no slow job.
+const BYTES_MIN: u64 = 16 << 20;
+/// Rechecks matter if there are this many, and one for every [`READS_PER_RECHECK_MAX`] reads.
+const RECHECKS_MIN: u64 = 50;
+const READS_PER_RECHECK_MAX: u64 = 20;
+/// A store throttles if it has refused this many reads, and 1% of all.
+const THROTTLED_READS_MIN: u64 = 10;
+/// A larger cache is recommended if it would raise the hit ratio by this much.
+const HIT_RATIO_GAIN_MIN: f64 = 0.1;
+/// A worker that was saturated for a shorter time has only served a burst.
+const SATURATED_MS_MIN: u64 = 10_000;
+const DIAGNOSES_MAX: usize = 20;
+
+/// The reads of one user in one namespace.
+struct Workload<'a> {
+    user: &'a str,
+    mount: &'a Mount,
+    total: Activity,
+    rows: Vec<&'a ActivityRow>,
+}
+
+pub(super) fn diagnose(
+    shared: &Shared,
+    history: &Interval,
+    estimates: Option<Advice>,
+) -> Result<Vec<Diagnosis>, Error> {
+    let rows = history.table.rows();
+    if rows.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mounts = shared.read_any(meta::mounts)?;
+    let mut diagnoses = Vec::new();
+    diagnoses.extend(estimates.and_then(|estimates| small_cache(&history.table.total(), estimates)));
+    diagnoses.extend(saturated_worker(shared, history));
+    for workload in workloads(&rows, &mounts) {
+        let throttling = history.stores.get(&workload.mount.id).and_then(|load| workload.throttling(load));
+        let found = [workload.rechecks(shared), throttling, workload.uncached(), workload.direct()];
+        for diagnosis in found.into_iter().flatten().chain(workload.rate_limits(shared)) {
+            if diagnoses.len() < DIAGNOSES_MAX && diagnoses.iter().all(|known| known.command != diagnosis.command) {
+                diagnoses.push(diagnosis);
+            }
+        }
+    }
+    Ok(diagnoses)
+}
+
+/// Groups the rows. The workload that waited longest comes first.
+fn workloads<'a>(rows: &'a [ActivityRow], mounts: &'a [Mount]) -> Vec<Workload<'a>> {
+    let mut workloads = BTreeMap::new();
+    for row in rows.iter().filter(|row| !row.user.is_empty()) {
+        let containing = mounts.iter().filter(|mount| row.directory.is_within(&mount.path));
+        let Some(mount) = containing.max_by_key(|mount| mount.path.depth()) else { continue };
+        let empty = Workload { user: &row.user, mount, total: Activity::default(), rows: Vec::new() };
+        let workload = workloads.entry((mount.id, &row.user)).or_insert(empty);
+        workload.total += row.activity;
+        workload.rows.push(row);
+    }
+    let mut workloads: Vec<_> = workloads.into_values().collect();
+    workloads.sort_by_key(|workload| std::cmp::Reverse(workload.total.wait_us()));
+    workloads
+}
+
+fn small_cache(total: &Activity, estimates: Advice) -> Option<Diagnosis> {
+    // The estimates can be hours old, so the cache must still be missing.
+    let fetched_bytes = total.store_bytes.saturating_sub(total.uncached_bytes).saturating_add(total.prefetched_bytes);
+    if !estimates.is_reliable || fetched_bytes < BYTES_MIN.max(total.bytes() / 10) {
+        return None;
+    }
+    let larger = super::hit_ratios(estimates)
+        .into_iter()
+        .find(|point| point.capacity_percent > 100 && point.hit_ratio >= estimates.current + HIT_RATIO_GAIN_MIN)?;
+    Some(Diagnosis {
+        cause: "cache-too-small".to_owned(),
+        evidence: format!(
+            "The cache is too small: data is evicted before it is read again. With {} instead of {}, about {:.0}% of \
+             the bytes would have been hits instead of {:.0}%.",
+            size(larger.capacity_bytes),
+            size(estimates.capacity_bytes),
+            larger.hit_ratio * 100.0,
+            estimates.current * 100.0
+        ),
+        remedy: "Add workers, or restart `goosefs mount` with a larger --cache-size, or raise \
+                 goosefs.worker.tieredstore.level0.dirs.quota in the workers' site file and apply it:"
+            .to_owned(),
+        command: "goosefs fsadmin reloadWorker".to_owned(),
+    })
+}
+
+/// Describes the worker that was saturated for longest.
+fn saturated_worker(shared: &Shared, history: &Interval) -> Option<Diagnosis> {
+    let longest_ms = |it: &proto::admin::Saturation| it.network_ms.max(it.disk_ms).max(it.cpu_ms);
+    let saturated = history.workers.iter().filter(|(_, saturation)| longest_ms(saturation) >= SATURATED_MS_MIN);
+    let (worker, saturation) = saturated.clone().max_by_key(|(_, saturation)| longest_ms(saturation))?;
+    let address = shared.registry.lock().get(*worker)?.address();
+    let resource = match longest_ms(saturation) {
+        ms if ms == saturation.cpu_ms => "its processors",
+        ms if ms == saturation.disk_ms => "its cache disks",
+        _ => "the network to its clients",
+    };
+    Some(Diagnosis {
+        cause: "saturated-worker".to_owned(),
+        evidence: format!(
+            "Worker {} is saturated: for {} s, reads of cached data queued for {resource}. Saturated workers: {} of {}.",
+            printable(&address),
+            longest_ms(saturation) / 1_000,
+            saturated.count(),
+            shared.addresses.live_count()
+        ),
+        remedy: "Spread the load by starting another worker, preferably on a host where the job runs:".to_owned(),
+        command: "goosefs worker".to_owned(),
+    })
+}
+
+impl Workload<'_> {
+    fn rechecks(&self, shared: &Shared) -> Option<Diagnosis> {
+        let Activity { reads, rechecks, recheck_wait_us, .. } = self.total;
+        if !self.is_long(recheck_wait_us) || rechecks < RECHECKS_MIN.max(reads / READS_PER_RECHECK_MAX) {
+            return None;
+        }
+        let is_root = self.mount.path.is_root();
+        let policy = if is_root { shared.config.root_freshness } else { self.mount.freshness };
+        let is_consistent = self.mount.read_policy.is_some_and(ReadPolicy::is_consistent);
+        if policy == FreshnessPolicy::Never && !is_consistent {
+            return None;
+        }
+        let read_policy = if is_consistent { " --rPolicy CACHE" } else { "" };
+        Some(Diagnosis {
+            cause: "rechecks".to_owned(),
+            evidence: format!(
+                "Reads wait for rechecks: {} waited {} in {rechecks} calls while known files were compared with the store.",
+                self.subject(|it| it.recheck_wait_us),
+                seconds(recheck_wait_us)
+            ),
+            remedy:
+                "Set a freshness that is longer than the job, such as 1d. If the data changes only through GooseFS, \
+                     turn rechecks off:"
+                    .to_owned(),
+            command: if is_root {
+                "goosefs master -Dgoosefs.master.mount.table.root.freshness=never".to_owned()
+            } else {
+                format!("goosefs ns setPolicy{read_policy} --freshness never {}", self.namespace())
+            },
+        })
+    }
+
+    fn throttling(&self, load: &StoreLoad) -> Option<Diagnosis> {
+        let is_throttled = load.throttled_reads >= THROTTLED_READS_MIN.max(load.reads / 100);
+        (is_throttled && self.is_long(self.total.store_wait_us)).then(|| Diagnosis {
+            cause: "store-throttling".to_owned(),
+            evidence: format!(
+                "The store is throttling: it refused {:.0}% of the workers' reads as too frequent, and {} waited {} for it.",
+                load.throttled_reads as f64 * 100.0 / load.reads.max(1) as f64,
+                self.subject(|it| it.store_wait_us),
+                seconds(self.total.store_wait_us)
+            ),
+            remedy: "Ask the provider for a higher request rate, or load the data before the job needs it:".to_owned(),
+            command: format!("goosefs fs distributedLoad {}", shell_word(self.tree(|it| it.store_wait_us).as_str())),
+        })
+    }
+
+    fn rate_limits(&self, shared: &Shared) -> Vec<Diagnosis> {
+        if !self.is_long(self.total.limit_wait_us) {
+            return Vec::new();
+        }
+        let limiters = shared.rates.limits.delaying(self.mount.id, &RateKind::ALL, HISTORY);
+        let diagnoses = limiters.iter().map(|limiter| {
+            let kind = limiter.key().kind;
+            let amount =
+                if kind.counts_bytes() { size(limiter.per_second()) } else { limiter.per_second().to_string() };
+            let scope =
+                limiter.key().mount.map_or_else(|| "--cluster".to_owned(), |_| format!("--ns {}", self.namespace()));
+            Diagnosis {
+                cause: "rate-limit".to_owned(),
+                evidence: format!(
+                    "A rate limit delays reads: {} waited {} under the {} limit of {amount} per second.",
+                    self.subject(|it| it.limit_wait_us),
+                    seconds(self.total.limit_wait_us),
+                    kind.name()
+                ),
+                remedy: "Unless that is intended, raise or lift the limit:".to_owned(),
+                command: format!("goosefs limit set {scope} --{} none", kind.name()),
+            }
+        });
+        diagnoses.collect()
+    }
+
+    fn uncached(&self) -> Option<Diagnosis> {
+        if !self.is_large(self.total.uncached_bytes) {
+            return None;
+        }
+        let tree = self.tree(|it| it.uncached_bytes);
+        let diagnosis = |remedy: &str, command| Diagnosis {
+            cause: "bypass".to_owned(),
+            evidence: format!(
+                "Reads bypass the cache: {} read {} that workers were told not to cache.",
+                self.subject(|it| it.uncached_bytes),
+                size(self.total.uncached_bytes)
+            ),
+            remedy: remedy.to_owned(),
+            command,
+        };
+        Some(if self.mount.read_policy == Some(ReadPolicy::NoCache) {
+            let command = format!("goosefs ns setPolicy --rPolicy CACHE {}", self.namespace());
+            diagnosis("The namespace's read policy is NO_CACHE. Change it:", command)
+        } else if !self.mount.allows_caching(&tree) {
+            let remedy = "The namespace caches only the paths that `goosefs ns cacheRestrictList` shows. Put those and \
+                          this directory into a file, and apply it:";
+            diagnosis(remedy, "goosefs ns cacheRestrict -apply FILE".to_owned())
+        } else {
+            let remedy = "The namespace allows caching now. Check that the job does not set \
+                          goosefs.user.file.readtype.default=NO_CACHE, and that its files are within \
+                          goosefs.worker.read.cache.file.size.max. A load overrides both:";
+            diagnosis(remedy, format!("goosefs fs distributedLoad {}", shell_word(tree.as_str())))
+        })
+    }
+
+    fn direct(&self) -> Option<Diagnosis> {
+        self.is_large(self.total.direct_bytes).then(|| Diagnosis {
+            cause: "bypass".to_owned(),
+            evidence: format!(
+                "Reads bypass the cache: {} read {} directly from the store.",
+                self.subject(|it| it.direct_bytes),
+                size(self.total.direct_bytes)
+            ),
+            remedy:
+                "Clients do that if no namespace covers a path, or if workers are slow or unreachable. Compare the \
+                     job's paths with `goosefs ns ls`, and test the workers from the job's host:"
+                    .to_owned(),
+            command: "goosefs fsadmin doctor".to_owned(),
+        })
+    }
+
+    fn is_long(&self, wait_us: u64) -> bool {
+        wait_us >= WAIT_US_MIN.max(self.total.wait_us() / WAIT_DIVISOR)
+    }
+
+    fn is_large(&self, bytes: u64) -> bool {
+        bytes >= BYTES_MIN.max(self.total.bytes() / 2)
+    }
+
+    /// Returns the deepest directory whose tree has four fifths of `measure`.
+    fn tree(&self, measure: fn(&Activity) -> u64) -> GfsPath {
+        let busiest = self.rows.iter().max_by_key(|row| measure(&row.activity)).map(|row| row.directory.clone());
+        let has_most = |tree: &GfsPath| {
+            let within = self.rows.iter().filter(|row| row.directory.is_within(tree));
+            measure(&within.map(|row| row.activity).sum()) >= measure(&self.total) / 5 * 4
+        };
+        std::iter::successors(busiest, GfsPath::parent).find(has_most).unwrap_or_else(GfsPath::root)
+    }
+
+    fn subject(&self, measure: fn(&Activity) -> u64) -> String {
+        printable(&format!("user {} in {}", self.user, self.tree(measure).as_str()))
+    }
+
+    /// Returns the namespace as an argument of a command.
+    fn namespace(&self) -> String {
+        shell_word(if self.mount.path.is_root() { "/" } else { self.mount.path.file_name() })
+    }
+}
+
+fn seconds(micros: u64) -> String {
+    format!("{:.1} s", micros as f64 / 1e6)
+}
+
+/// Quotes a name, so that a pasted command treats it as one argument.
+fn shell_word(name: &str) -> String {
+    if name.chars().all(|c| c.is_ascii_alphanumeric() || "/._-=".contains(c)) {
+        return name.to_owned();
+    }
+    format!("'{}'", printable(name).replace('\'', r"'\''"))
+}

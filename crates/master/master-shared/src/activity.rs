@@ -1,0 +1,114 @@
+//! The leader's history of recent reads, from workers' heartbeats, clients' reports and its own waiting calls.
+//!
+//! It is a queue of short intervals with one bounded table each. A new leader starts with an empty history.
+
+use crate::Shared;
+use parking_lot::Mutex;
+use proto::admin::{Saturation, StoreLoad, WorkerActivity};
+use proto::convert;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+use types::{Activity, ActivityTable, GfsPath, Monotonic, MountId, WorkerId};
+
+/// The time that the history covers.
+pub const HISTORY: Duration = Duration::from_secs(300);
+const INTERVAL: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+pub struct ActivityHistory {
+    /// Oldest first. A report shares the intervals, so that it adds them up without the lock.
+    intervals: Mutex<VecDeque<Arc<Interval>>>,
+}
+
+/// The activity since `start`.
+#[derive(Clone, Default)]
+pub struct Interval {
+    pub start: Monotonic,
+    pub table: ActivityTable,
+    pub stores: BTreeMap<MountId, StoreLoad>,
+    pub workers: BTreeMap<WorkerId, Saturation>,
+}
+
+impl ActivityHistory {
+    pub fn record_worker(&self, now: Monotonic, worker: WorkerId, report: &WorkerActivity) {
+        self.update(now, |interval| {
+            for row in &report.rows {
+                let directory = GfsPath::parse(&row.directory).unwrap_or_else(|_| GfsPath::root());
+                interval.table.add(&row.user, &directory, convert::activity::from_wire(row.counts));
+            }
+            report.stores.iter().for_each(|load| interval.add_load(load));
+            if let Some(saturation) = &report.saturation {
+                interval.add_saturation(worker, saturation);
+            }
+        });
+    }
+
+    /// Adds up the intervals that overlap the `period` before `now`. With `only_user`, omits the reads of all others.
+    pub fn sum(&self, now: Monotonic, period: Duration, only_user: Option<&str>) -> Interval {
+        let intervals = self.intervals.lock().clone();
+        let mut sum = Interval { start: now, ..Interval::default() };
+        for interval in intervals.iter().filter(|interval| now - interval.start < period + INTERVAL) {
+            sum.start = sum.start.min(interval.start);
+            sum.table.merge(&interval.table, |user| only_user.is_none_or(|only| only == user));
+            interval.stores.values().for_each(|load| sum.add_load(load));
+            interval.workers.iter().for_each(|(worker, saturation)| sum.add_saturation(*worker, saturation));
+        }
+        sum
+    }
+
+    fn update(&self, now: Monotonic, change: impl FnOnce(&mut Interval)) {
+        let mut intervals = self.intervals.lock();
+        if intervals.back().is_none_or(|last| now - last.start >= INTERVAL) {
+            intervals.retain(|interval| now - interval.start < HISTORY);
+            if let Some(last) = intervals.back_mut() {
+                Arc::make_mut(last).table.summarize(ActivityTable::RESOLUTION);
+            }
+            intervals.push_back(Arc::new(Interval { start: now, ..Interval::default() }));
+        }
+        change(Arc::make_mut(intervals.back_mut().expect("the current interval exists")));
+    }
+}
+
+impl Interval {
+    fn add_load(&mut self, load: &StoreLoad) {
+        let sum = self.stores.entry(MountId(load.mount)).or_default();
+        sum.mount = load.mount;
+        sum.reads = sum.reads.saturating_add(load.reads);
+        sum.throttled_reads = sum.throttled_reads.saturating_add(load.throttled_reads);
+    }
+
+    fn add_saturation(&mut self, worker: WorkerId, saturation: &Saturation) {
+        let sum = self.workers.entry(worker).or_default();
+        sum.network_ms = sum.network_ms.saturating_add(saturation.network_ms);
+        sum.disk_ms = sum.disk_ms.saturating_add(saturation.disk_ms);
+        sum.cpu_ms = sum.cpu_ms.saturating_add(saturation.cpu_ms);
+    }
+}
+
+impl Shared {
+    /// Records activity that no worker sees.
+    pub fn record_activity(&self, user: &str, directory: &GfsPath, activity: Activity) {
+        self.activity.update(self.clock.monotonic(), |interval| interval.table.add(user, directory, activity));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn history_is_bounded_and_a_sum_covers_the_period_that_it_states() {
+        let history = ActivityHistory::default();
+        let at = |seconds| Monotonic(Duration::from_secs(seconds));
+        let read = Activity { reads: 1, ..Activity::default() };
+        for second in 0..1_002 {
+            history.update(at(second), |interval| interval.table.add("ann", &GfsPath::root(), read));
+        }
+        assert_eq!(history.intervals.lock().len(), 60);
+        let sum = history.sum(at(1_002), Duration::from_secs(10), None);
+        assert_eq!((sum.start, sum.table.total().reads), (at(990), 12));
+        assert_eq!(history.sum(at(1_002), HISTORY, Some("bob")).table.total().reads, 0);
+        assert_eq!(history.sum(at(2_000), HISTORY, None).table.total().reads, 0);
+    }
+}
