@@ -8,6 +8,7 @@ use crate::read::Hedges;
 use crate::read::dense::DenseFiles;
 use crate::read::fallback::Fallbacks;
 use crate::read::fallback_usage::FallbackUsage;
+use crate::read::grants::Grants;
 use crate::read::hints::Hints;
 use crate::{ClientConfig, MasterTransport, Result, Security};
 use election::ZooKeeper;
@@ -29,6 +30,7 @@ pub(crate) struct Shared {
     pub master: Arc<Master>,
     pub workers: Workers,
     pub fallbacks: Fallbacks,
+    pub grants: Grants,
     pub hedges: Hedges,
     pub hints: Hints,
     pub dense_files: DenseFiles,
@@ -47,6 +49,7 @@ impl Shared {
                 config,
                 master,
                 fallbacks,
+                grants: Grants::default(),
                 hedges: Hedges::default(),
                 hints: Hints::default(),
                 dense_files: DenseFiles::default(),
@@ -115,6 +118,13 @@ impl FileSystem {
     /// about 3 s, because its addresses are probably wrong.
     pub fn trust_addresses(&self) {
         self.shared.master.trust_addresses();
+    }
+
+    /// Makes calls to the masters, and reads [with retries](FileSystem::with_read_retries), repeat transient failures
+    /// without a time limit. It also applies to clones, and to the clients of [`FileSystem::as_user`].
+    #[doc(hidden)]
+    pub fn wait_out_outages(&self) {
+        self.shared.master.wait_out_outages();
     }
 
     /// Allows or forbids short-circuit reads, which are allowed by default. Without them, a worker on this host is

@@ -12,6 +12,7 @@ import pytest
 from conftest import eventually
 from fuse.conftest import MIB, NO_TIMEOUTS, UPDATE, content, fails, needs_root, start_process  # noqa: F401
 from fuse.mount import Mount, why_unavailable
+from fuse.test_hard import HARD, outlast_the_timeout
 from security.credentials import CA_FILE, CLIENT_CERTIFICATE, MODE, TOKEN_FILE, replace_file
 
 ANN, BOB, TEAM = 45678, 45679, 34567
@@ -210,3 +211,19 @@ def test_a_mount_moves_to_tls_and_rotates_its_token_without_a_failed_call(start_
     group.admin.cli("token", "revoke", first["id"])
     work_until(lambda: is_refused(witness))
     assert not process.is_free("log", "flock")
+
+
+@pytest.mark.full
+def test_a_hard_mount_without_a_ticket_waits_for_the_master(start_group, mount_as, start_process):  # noqa: F811
+    group = start_group(masters=1)
+    mount = mount_as(group, group.admin, "/", f"{HARD},direct_io")
+    reader = start_process(mount)
+    reader.write_file("f", content(2 * MIB))
+    file = reader.open("f", os.O_RDONLY)
+    group.kill(0)
+    # A new daemon has no ticket for the worker, like one whose ticket has expired.
+    mount.replace_daemon()
+    reader.start("read_all", file)
+    outlast_the_timeout(reader)
+    group.start_master(0)
+    assert reader.result() == content(2 * MIB)

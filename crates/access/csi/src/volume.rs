@@ -17,8 +17,8 @@ const KUBELET_PREFIX: &str = "csi.storage.k8s.io/";
 const EPHEMERAL: &str = "csi.storage.k8s.io/ephemeral";
 /// An attribute that the external-provisioner adds.
 const PROVISIONER: &str = "storage.kubernetes.io/csiProvisionerIdentity";
-const FLAGS: [&str; 10] =
-    ["ro", "rw", "nocto", "direct_io", "local_lock", "noexec", "sync", "noatime", "nodev", "nosuid"];
+const FLAGS: [&str; 12] =
+    ["ro", "rw", "hard", "soft", "nocto", "direct_io", "local_lock", "noexec", "sync", "noatime", "nodev", "nosuid"];
 /// The options that take a number.
 const NUMBERS: [&str; 4] = ["attr_timeout", "entry_timeout", "uid", "gid"];
 const OPTIONS_BYTES_MAX: usize = 1024;

@@ -72,6 +72,10 @@ pub async fn serve(mut config: Config, security: Security) -> Result<(), Error> 
         }
         None => (None, None),
     };
+    // A wrong address must still fail the first check.
+    if config.options.hard {
+        fs.wait_out_outages();
+    }
     env::set_current_dir("/").map_err(system)?;
     let (vfs, requests, mut ended) = block_in_place(|| take_over(config, fs, checked, &channel)).map_err(system)?;
     let mut tasks = JoinSet::new();

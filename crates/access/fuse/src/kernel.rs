@@ -18,7 +18,9 @@ use crate::error::Result;
 use crate::process::Caller;
 use crate::vfs::Vfs;
 use client::files::Lock;
-use fuser::{Errno, FileHandle, InitFlags, KernelConfig, ReplyData, ReplyEmpty, Request};
+use fuser::{
+    Errno, FileHandle, INodeNo, InitFlags, KernelConfig, OpenFlags, ReplyData, ReplyEmpty, ReplyOpen, Request,
+};
 use reply::Reply;
 use requests::Effect;
 use std::io;
@@ -36,9 +38,6 @@ const LARGE_READ_BYTES: u32 = 128 << 10;
 const LARGE_READ_WAIT: Duration = Duration::from_millis(2);
 /// The bit that marks the id of a resent request.
 const RESENT: u64 = 1 << 63;
-/// The operations that change nothing, and that never come from a page fault.
-const QUERIES: [&str; 9] =
-    ["lookup", "getattr", "access", "readlink", "opendir", "readdir", "statfs", "getxattr", "listxattr"];
 
 pub(crate) struct Kernel {
     vfs: Arc<Vfs>,
@@ -67,12 +66,21 @@ impl Kernel {
     ) where
         F: Future<Output = Result<T>> + Send + 'static,
     {
-        deferred::run(&self.runtime, self.task(request, name, reply, operation));
+        deferred::run(&self.runtime, self.task(request, name, Effect::of(name), reply, operation));
+        self.requests.wait_while_paused();
+    }
+
+    fn serve_open(&self, request: &Request, id: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
+        // Ctrl-C must reach a program that handles it, although the `open` has no time limit.
+        let is_query = self.vfs.config.options.hard && flags.0 & (libc::O_ACCMODE | libc::O_TRUNC) == libc::O_RDONLY;
+        let effect = if is_query { Effect::Query } else { Effect::Change };
+        let open = |vfs: Arc<Vfs>, caller| async move { vfs.open(caller, id, flags).await };
+        deferred::run(&self.runtime, self.task(request, "open", effect, reply, open));
         self.requests.wait_while_paused();
     }
 
     fn serve_read(&self, request: &Request, handle: FileHandle, offset: u64, size: u32, reply: ReplyData) {
-        let task = self.task(request, "read", reply, |vfs, caller| async move {
+        let task = self.task(request, "read", Effect::Read, reply, |vfs, caller| async move {
             vfs.read(caller, handle, offset, size.into()).await
         });
         match (size >= LARGE_READ_BYTES).then(|| self.waiting_threads.try_acquire()) {
@@ -87,6 +95,7 @@ impl Kernel {
         &self,
         request: &Request,
         name: &'static str,
+        effect: Effect,
         reply: impl Reply<T>,
         operation: impl FnOnce(Arc<Vfs>, Caller) -> F,
     ) -> deferred::Task
@@ -96,8 +105,10 @@ impl Kernel {
         let (vfs, caller, started) = (self.vfs.clone(), caller(request), Instant::now());
         vfs.records.note_request(caller.request);
         let operation = Box::pin(operation(vfs.clone(), caller));
+        let change = (effect == Effect::Change).then(|| self.requests.changes.token());
         let task = self.requests.unfinished.track_future(async move {
-            let (error, duration) = (answer(&vfs, caller, name, reply, operation).await, started.elapsed());
+            let _change = change;
+            let (error, duration) = (answer(&vfs, caller, effect, reply, operation).await, started.elapsed());
             // Permission checks and `ls -l` ask for ACLs that most files lack.
             vfs.metrics.record(name, duration, error.filter(|errno| name != "getxattr" || *errno != Errno::NO_XATTR));
             if name != "wait_for_lock" && vfs.config.slow_request.is_some_and(|threshold| duration > threshold) {
@@ -122,18 +133,17 @@ impl Kernel {
 async fn answer<T, R: Reply<T>>(
     vfs: &Arc<Vfs>,
     caller: Caller,
-    name: &str,
+    effect: Effect,
     reply: R,
     mut operation: impl Future<Output = Result<T>> + Unpin,
 ) -> Option<Errno> {
     if let Poll::Ready(result) = futures::poll!(&mut operation) {
         return reply.send(vfs, result);
     }
-    let effect = if QUERIES.contains(&name) { Effect::Query } else { Effect::Other };
     let error = tokio::select! {
         biased;
         result = &mut operation => reply.send(vfs, result),
-        () = vfs.interrupts.abandoned(caller, effect) => {
+        () = vfs.interrupts.abandoned(caller, effect, &vfs.config) => {
             let error = reply.send(vfs, Err(Errno::EINTR));
             let (node, handle) = operation.await.map_or((None, None), |unsent| R::references(&unsent));
             if let Some(handle) = handle {

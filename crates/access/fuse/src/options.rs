@@ -14,7 +14,7 @@ const WITHOUT_EFFECT: &str = "defaults auto noauto user users nouser nofail _net
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Mount options, as listed in `docs/fuse.md`. Of two conflicting options, the later one wins.
+/// Mount options, as listed in `docs/reference/fuse.md`. Of two conflicting options, the later one wins.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Options {
     /// The `goosefs.KEY=VALUE` options, which the caller applies to its settings.
@@ -29,6 +29,8 @@ pub struct Options {
     pub(crate) direct_io: bool,
     pub(crate) passthrough: bool,
     pub(crate) nocto: bool,
+    /// Requests wait for the cluster without a time limit.
+    pub(crate) hard: bool,
     /// The kernel keeps locks by itself, for this mount alone.
     pub(crate) local_lock: bool,
     /// The owner and group with which all files are shown.
@@ -76,6 +78,7 @@ impl Options {
             "default_permissions" => self.default_permissions = true,
             "direct_io" => self.direct_io = true,
             "passthrough" => self.passthrough = true,
+            "hard" | "soft" => self.hard = name == "hard",
             "nocto" => self.nocto = true,
             "local_lock" => self.local_lock = true,
             "sync" => self.sync = true,

@@ -31,6 +31,11 @@ impl Caller {
         let thread = i32::try_from(self.pid).ok().filter(|pid| *pid > 0).map(Pid::from_raw);
         thread.and_then(|thread| getpgid(Some(thread)).ok()).map_or(0, |group| group.as_raw().unsigned_abs())
     }
+
+    /// Returns false also if the mount cannot see the thread.
+    pub fn has_exited(self) -> bool {
+        self.pid != 0 && getpgid(Some(Pid::from_raw(self.pid.cast_signed()))).is_err()
+    }
 }
 
 /// The fields of proc_pid_status(5) that the mount uses.

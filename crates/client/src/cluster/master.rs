@@ -2,7 +2,7 @@
 
 use crate::cluster::link::{self, Link, RETRIES, Service, kind_of};
 use crate::cluster::members::Members;
-use crate::error::{ACT_AS, IN_ZOOKEEPER, tag};
+use crate::error::{ACT_AS, IN_ZOOKEEPER, NO_MAJORITY, tag};
 use crate::{ClientConfig, Error, MasterTransport, Result};
 use bytes::Bytes;
 use election::{Directory, ZooKeeper};
@@ -51,6 +51,8 @@ pub(crate) struct Master {
     /// This is held during a search, so that concurrent callers share one connection instead of opening many.
     search_lock: tokio::sync::Mutex<()>,
     was_connected: AtomicBool,
+    /// See [`crate::FileSystem::wait_out_outages`]. A proxy shares it with its users.
+    waits_out_outages: Arc<AtomicBool>,
     /// A long poll holds a permit, so that waiting calls never exhaust the connection.
     pub(crate) long_polls: tokio::sync::Semaphore,
 }
@@ -71,6 +73,7 @@ impl Master {
             current: Mutex::default(),
             search_lock: tokio::sync::Mutex::default(),
             was_connected: AtomicBool::new(false),
+            waits_out_outages: Arc::default(),
             long_polls: tokio::sync::Semaphore::new(rpc::MAX_CALLS / 2),
         }
     }
@@ -118,6 +121,7 @@ impl Master {
             transport: proxy.transport.clone(),
             directory: proxy.directory.clone(),
             members: proxy.members.clone(),
+            waits_out_outages: proxy.waits_out_outages.clone(),
             was_connected,
             ..Master::new(config)
         }
@@ -125,6 +129,14 @@ impl Master {
 
     pub(crate) fn trust_addresses(&self) {
         self.was_connected.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn wait_out_outages(&self) {
+        self.waits_out_outages.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn waits_out_outages(&self) -> bool {
+        self.waits_out_outages.load(Ordering::Relaxed)
     }
 
     pub(crate) fn login(&self) -> &Login {
@@ -197,6 +209,26 @@ impl Master {
         verb: &'static str,
         subject: &str,
         call: impl Fn(Arc<Link>, Instant) -> F,
+    ) -> Result<T>
+    where
+        F: Future<Output = std::result::Result<T, Status>>,
+    {
+        loop {
+            match self.retry_until_deadline(verb, subject, &call).await {
+                Err(error) if self.waits_out_outages() && error.kind().is_transient() => {
+                    tracing::warn!(%error, "still waiting for the cluster");
+                    tokio::time::sleep(PROBE_INTERVAL).await;
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
+    async fn retry_until_deadline<T, F>(
+        &self,
+        verb: &'static str,
+        subject: &str,
+        call: &impl Fn(Arc<Link>, Instant) -> F,
     ) -> Result<T>
     where
         F: Future<Output = std::result::Result<T, Status>>,
@@ -359,7 +391,7 @@ impl Master {
     async fn search_round(&self, round: u32, until: Instant) -> std::result::Result<Arc<Link>, SearchError> {
         let masters = self.addresses(until).await?;
         let (mut failure, hint) = match self.directory {
-            None => (("no address is configured".to_owned(), ErrorKind::Invalid), "electing a leader needs a majority"),
+            None => (("no address is configured".to_owned(), ErrorKind::Invalid), NO_MAJORITY),
             Some(_) => (("none is registered".to_owned(), ErrorKind::Unavailable), "none has taken over yet"),
         };
         let open = async |host: &str, port: u16| {
@@ -381,6 +413,8 @@ impl Master {
         let mut probes: FuturesUnordered<_> = masters.iter().map(|(host, port)| probe(host, *port)).collect();
         // A refusal is final only if no master admits this client, because one may not have loaded a new CA yet.
         let (mut refusal, mut refusal_kind) = (None, ErrorKind::Unauthenticated);
+        // The leader may be among these, for example at its connection limit. A standby must not hide its reason.
+        let mut unavailable = Vec::new();
         while let Some((host, port, outcome)) = probes.next().await {
             match outcome {
                 Ok(true) => match open(host, port).await {
@@ -393,7 +427,12 @@ impl Master {
                     refusal_kind = ErrorKind::Unavailable;
                 }
                 Err((why, ErrorKind::Unauthenticated)) => refusal = Some(why),
-                Err((why, kind)) if kind.is_transient() => failure = (why, kind),
+                // A standby's response explains more than the silence of another master.
+                Err((_, kind)) if kind.is_transient() && failure.0.ends_with(NO_MAJORITY) => {}
+                Err((why, kind)) if kind.is_transient() => {
+                    unavailable.push(why.clone());
+                    failure = (why, kind);
+                }
                 // Another program may have taken over the address of a former member.
                 Err((why, _)) if masters.len() > self.config.masters.len() && self.directory.is_none() => {
                     failure = (why, ErrorKind::Unavailable);
@@ -401,6 +440,8 @@ impl Master {
                 Err(fatal) => return Err(fatal),
             }
         }
+        unavailable.retain(|why| *why != failure.0);
+        failure.0.extend(unavailable.iter().map(|why| format!("; {why}")));
         Err(refusal.map_or(failure, |why| (why, refusal_kind)))
     }
 

@@ -1,20 +1,21 @@
 //! The one rule for repeating a read after all of its sources have failed.
 
+use crate::resumable::policy::RETRY;
 use crate::{Error, FileSystem, Result};
 use rpc::SystemEntropy;
 use std::sync::OnceLock;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-use types::{Backoff, Entropy};
-
-const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
+use types::Entropy;
 
 impl FileSystem {
     /// Returns a handle whose readers outlast a worker's restart, an election or an overload. They repeat a read that
     /// fails as Busy, Timeout or Unavailable for up to [`crate::ClientConfig::polling_timeout`]. Other readers fail
     /// after they have tried each source once.
     pub fn with_read_retries(&self) -> FileSystem {
-        FileSystem { read_retry_time: self.config().polling_timeout, ..self.clone() }
+        let is_unlimited = self.shared.master.waits_out_outages();
+        let read_retry_time = if is_unlimited { Duration::MAX } else { self.config().polling_timeout };
+        FileSystem { read_retry_time, ..self.clone() }
     }
 
     #[doc(hidden)]
@@ -53,7 +54,7 @@ impl ReadRetry {
             return Err(error);
         }
         tracing::debug!(%error, retries, "repeating a read");
-        sleep(BACKOFF.jittered(retries, SystemEntropy.next_u64())).await;
+        sleep(RETRY.jittered(retries, SystemEntropy.next_u64())).await;
         Ok(())
     }
 }

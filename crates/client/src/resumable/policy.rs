@@ -8,7 +8,7 @@ use types::{Backoff, FileId};
 pub const STREAM_AFTER_BYTES: u64 = 4 << 20;
 /// After a stream has failed, data goes to the spool for this long before another one starts.
 pub const STREAM_RETRY_DELAY: Duration = Duration::from_secs(5);
-/// The delay between attempts to commit.
+/// The delay between attempts to commit or to read.
 pub const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 
 const CONFLICT_RETRY: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(100));

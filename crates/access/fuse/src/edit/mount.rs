@@ -327,7 +327,7 @@ impl Host for MountHost<'_> {
     }
 
     fn timeout(&self) -> Duration {
-        self.vfs.config.timeout
+        self.vfs.config.retry_time()
     }
 }
 

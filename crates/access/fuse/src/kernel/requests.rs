@@ -1,5 +1,6 @@
 //! The requests that are in progress: how they are interrupted, and how a handover waits for them.
 
+use crate::Config;
 use crate::process::{Caller, Status};
 use parking_lot::{Condvar, Mutex};
 use std::collections::HashMap;
@@ -17,6 +18,8 @@ const STALLED_AFTER: Duration = Duration::from_secs(1);
 pub(crate) struct Requests {
     /// At most one per calling thread, plus the kernel's background requests.
     pub(super) unfinished: TaskTracker,
+    /// The unfinished requests that may change something. The daemon finishes them after an unmount.
+    pub(super) changes: TaskTracker,
     is_paused: AtomicBool,
     gate: Mutex<()>,
     resumed: Condvar,
@@ -64,13 +67,25 @@ struct Waiting {
     is_abandoned: bool,
 }
 
-/// Whether a request may fail with `EINTR` in a process that lives on.
+/// What a request does, which decides how it can be interrupted.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Effect {
-    /// It changes nothing, so the caller can repeat it.
+    /// It changes nothing, so a process that lives on can repeat it after `EINTR`.
     Query,
-    /// It changes something, or may come from a page fault.
-    Other,
+    /// It changes nothing, but an error may be fatal, as in a page fault.
+    Read,
+    Change,
+}
+
+impl Effect {
+    pub fn of(operation: &str) -> Effect {
+        match operation {
+            "lookup" | "getattr" | "access" | "readlink" | "opendir" | "readdir" | "statfs" | "getxattr"
+            | "listxattr" => Effect::Query,
+            "read" | "test_lock" => Effect::Read,
+            _ => Effect::Change,
+        }
+    }
 }
 
 impl Interrupts {
@@ -95,14 +110,22 @@ impl Interrupts {
 
     /// Waits until the caller should get `EINTR`. Programs do not expect that from a file system, so signals such as
     /// SIGCHLD and SIGALRM are ignored.
-    pub(super) async fn abandoned(&self, caller: Caller, effect: Effect) {
+    pub(super) async fn abandoned(&self, caller: Caller, effect: Effect, config: &Config) {
         let started = Instant::now();
-        self.signal(caller).cancelled_owned().await;
+        let signal = self.signal(caller);
+        // The kernel reports no signal for a read with O_DIRECT, or for the `flush` of a process that is exiting.
+        if effect == Effect::Read || config.options.hard {
+            tokio::time::timeout(STALLED_AFTER, signal.cancelled()).await.ok();
+        } else {
+            signal.cancelled().await;
+        }
         loop {
             let is_stalled = effect == Effect::Query && started.elapsed() > STALLED_AFTER;
+            let is_overdue = config.options.hard && started.elapsed() > config.timeout;
             match Status::of(caller.pid) {
                 Some(status) if status.is_dying() || (is_stalled && status.is_pending(libc::SIGINT)) => break,
-                None if is_stalled => break,
+                // The signal of a process in another namespace may be fatal.
+                None if signal.is_cancelled() && (is_stalled || is_overdue) => break,
                 _ => tokio::time::sleep(SIGNAL_CHECK_INTERVAL).await,
             }
         }

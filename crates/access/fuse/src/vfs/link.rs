@@ -41,7 +41,7 @@ impl Vfs {
         let fence = self.check_locks(Actor::of(caller)).await?;
         let source = Box::pin(self.committed_entry(caller, &node)).await?;
 
-        let mut retries = Retries::new(self.config.timeout);
+        let mut retries = Retries::new(self.config.retry_time());
         let copy = loop {
             let error = match Box::pin(self.copy_once(caller, &source, &path, fence, &mut creation)).await {
                 Ok(copy) => break copy,

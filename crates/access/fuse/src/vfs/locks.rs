@@ -176,7 +176,7 @@ impl Vfs {
         let (vfs, node) = (self.clone(), node.clone());
         // The task outlasts an outage of the masters, because the session may do so too.
         let unlocked = tokio::spawn(async move { (vfs.send_unlock(&node, holder, range).await, turn).0 });
-        let unlocked = tokio::time::timeout(self.config.timeout, unlocked).await;
+        let unlocked = tokio::time::timeout(self.config.retry_time(), unlocked).await;
         committed.and(unlocked.ok().and_then(std::result::Result::ok).unwrap_or(Err(Errno::EIO)))
     }
 

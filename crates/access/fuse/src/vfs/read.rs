@@ -11,7 +11,7 @@ use bytes::Bytes;
 use client::Reader;
 use client::files::Entry;
 use client::read_ahead::{StreamPolicy, StreamReadAhead};
-use fuser::FileHandle;
+use fuser::{Errno, FileHandle};
 use std::ops::Range;
 use std::sync::Arc;
 use tokio::sync::RwLockReadGuard;
@@ -55,13 +55,27 @@ impl Vfs {
         let committed_end = changes.map_or(end, |changes| changes.local_start().clamp(offset, end));
         let mut parts = Vec::new();
         if offset < committed_end {
-            parts = self.read_committed(&handle, &entry, offset..committed_end).await?;
+            parts = tokio::select! {
+                biased;
+                read = self.read_committed(&handle, &entry, offset..committed_end) => read?,
+                // A read of data that never returns would otherwise hold its memory for good.
+                () = self.wait_for_exit(caller), if self.config.options.hard => return Err(Errno::EIO),
+            };
         }
         if let Some(changes) = changes {
             parts.extend(changes.read(committed_end..end)?);
         }
         self.metrics.read_bytes.inc_by(end - offset);
         Ok((parts, memory))
+    }
+
+    async fn wait_for_exit(&self, caller: Caller) {
+        loop {
+            tokio::time::sleep(self.config.timeout).await;
+            if caller.has_exited() {
+                return;
+            }
+        }
     }
 
     /// Locks the content for reading. Data that exists only in a stream, or that could move, is committed first.
@@ -91,13 +105,14 @@ impl Vfs {
         Ok(content.downgrade())
     }
 
+    /// Cancel-safe: the handle then starts a new stream.
     async fn read_committed(&self, handle: &Handle, entry: &Entry, range: Range<u64>) -> Result<Vec<Bytes>> {
         if let Some(data) = take_preread(handle, entry.status.file, &range) {
             return Ok(vec![data]);
         }
         let open = || handle.fs.with_read_retries().open_pinned(entry.status.clone());
         let mut slot = handle.reading.lock().await;
-        let reading = match slot.take().filter(|reading| reading.reader.status().file == entry.status.file) {
+        let mut reading = match slot.take().filter(|reading| reading.reader.status().file == entry.status.file) {
             Some(reading) => reading,
             None => {
                 if range.start == 0 {
@@ -110,8 +125,9 @@ impl Vfs {
                 }
             }
         };
+        let streamed = reading.read_ahead.read(&range, open).await;
         let reading = slot.insert(reading);
-        if let Some(parts) = reading.read_ahead.read(&range, open).await.map_err(inode_errno)? {
+        if let Some(parts) = streamed.map_err(inode_errno)? {
             return Ok(parts);
         }
         let reader = reading.reader.clone();

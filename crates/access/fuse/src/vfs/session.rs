@@ -70,7 +70,7 @@ impl Vfs {
                 }
             }
         };
-        timeout(self.config.timeout, renew).await.unwrap_or(Err(Errno::EIO))
+        timeout(self.config.retry_time(), renew).await.unwrap_or(Err(Errno::EIO))
     }
 
     /// Returns the successor of a session that the master has called ended.

@@ -17,10 +17,13 @@ impl SlowMaster {
         SlowMaster { started: Instant::now(), outages: outages.into_iter().collect(), refuses_after: None }
     }
 
-    async fn call(self) -> Result<Bytes> {
+    fn client(self) -> Master {
         let config = ClientConfig { masters: vec![("master".to_owned(), 9200)], ..ClientConfig::default() };
-        let master = Master::with_transport(Arc::new(config), Arc::new(self));
-        master.call_encoded("list", "/large", "/test/Long", Bytes::new()).await
+        Master::with_transport(Arc::new(config), Arc::new(self))
+    }
+
+    async fn call(self) -> Result<Bytes> {
+        self.client().call_encoded("list", "/large", "/test/Long", Bytes::new()).await
     }
 }
 
@@ -59,6 +62,13 @@ async fn a_long_call_survives_several_short_outages() {
 async fn an_outage_that_outlasts_the_polling_timeout_fails_the_call() {
     let error = SlowMaster::with_outages([5..8, 40..80]).call().await.expect_err("the call fails");
     assert!(error.to_string().contains("stopped responding"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_waits_out_outages_outlasts_the_polling_timeout() {
+    let master = SlowMaster::with_outages([5..8, 40..80]).client();
+    master.wait_out_outages();
+    master.call_encoded("list", "/large", "/test/Long", Bytes::new()).await.expect("the call succeeds");
 }
 
 #[tokio::test(start_paused = true)]
