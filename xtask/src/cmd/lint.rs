@@ -10,6 +10,7 @@ use crate::suite::{self, Report};
 use crate::tree::{self, Tree};
 use anyhow::{Context, Result, bail};
 use clap::Args;
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -17,7 +18,8 @@ use std::time::Duration;
 /// How long clippy may take on a cold machine, beside the tests.
 const CHECK_LIMIT: Duration = Duration::from_secs(90 * 60);
 /// The other shell scripts predate the lint.
-const SHELL_SCRIPTS: [&str; 4] = ["x", ".ci/run", "tools/prerequisites.sh", "tools/report-cpu-time"];
+const SHELL_SCRIPTS: [&str; 5] =
+    ["x", ".ci/run", "packaging/binary-wheel", "tools/prerequisites.sh", "tools/report-cpu-time"];
 
 /// Run rustfmt, clippy, Checkstyle, ShellCheck, ruff, mypy and tidy, and check the shards and that no test code is shipped
 #[derive(Args, Debug)]
@@ -101,6 +103,14 @@ fn mypy(root: &Path) -> Result<bool> {
     let mut command = python::module("mypy")?;
     command.arg("--cache-dir").arg(tree::target(root).join("mypy")).current_dir(root.join("tests/python"));
     Ok(suite::run(command, CHECK_LIMIT, suite::echo)?.success())
+}
+
+/// Returns a line with the name, version and features of each crate that the selected packages reach through `edges`.
+fn crates_with_features(root: &Path, edges: &str, selection: &[&str]) -> Result<BTreeSet<String>> {
+    let mut cargo = Command::new("cargo");
+    cargo.args(["tree", "--locked", "--edges", edges]).args(selection).current_dir(root);
+    let tree = suite::output(cargo.args(["--color=never", "--prefix=none", "--format={p} {f}"]))?;
+    Ok(tree.lines().map(|line| line.trim_end_matches("(*)").trim_end().to_owned()).collect())
 }
 
 fn cargo(root: &Path, args: &[&str]) -> Result<bool> {

@@ -1,10 +1,9 @@
 //! Finds test code in the dependency graph of the shipped binary, without compiling it.
 
-use crate::suite;
+use super::crates_with_features;
 use anyhow::Result;
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::process::Command;
 
 /// The features that only tests may enable: `test-support` adds our test doubles, and `test-util` adds tokio's pausable
 /// clock.
@@ -14,36 +13,32 @@ const TEST_CRATES: [&str; 3] = ["proptest", "sim", "testkit"];
 /// Returns a message for each test crate or test feature that `./x package` would compile into `goosefs`.
 pub fn test_code(root: &Path) -> Result<BTreeSet<String>> {
     let mut problems = BTreeSet::new();
-    for (name, _) in crates(root, &["goosefs"])? {
-        if TEST_CRATES.contains(&name.as_str()) {
+    for line in crates_with_features(root, "normal", &["--package=goosefs"])? {
+        let name = name_of(&line);
+        if TEST_CRATES.contains(&name) {
             problems.insert(format!("the shipped binary links {name}; make it a dev-dependency"));
         }
     }
     // `./x` selects these packages together, so a feature that one of them enables also reaches goosefs.
-    for (name, features) in crates(root, &["goosefs", "hadoop", "bench"])? {
-        for feature in features.split([' ', ',']).filter(|word| TEST_FEATURES.contains(word)) {
+    for line in crates_with_features(root, "normal", &["--package=goosefs", "--package=hadoop", "--package=bench"])? {
+        let name = name_of(&line);
+        for feature in line.split([' ', ',']).filter(|word| TEST_FEATURES.contains(word)) {
             problems.insert(format!("the shipped binary enables {name}/{feature}; enable it only in dev-dependencies"));
         }
     }
     Ok(problems)
 }
 
-/// Returns the name of each crate that `packages` link, with the rest of its line from `cargo tree`.
-fn crates(root: &Path, packages: &[&str]) -> Result<Vec<(String, String)>> {
-    let tree = suite::output(
-        Command::new("cargo")
-            .args(["tree", "--locked", "--edges=normal", "--color=never", "--prefix=none", "--format={p} {f}"])
-            .args(packages.iter().map(|package| format!("--package={package}")))
-            .current_dir(root),
-    )?;
-    let lines = tree.lines().filter_map(|line| line.split_once(' '));
-    Ok(lines.map(|(name, rest)| (name.to_owned(), rest.to_owned())).collect())
+fn name_of(line: &str) -> &str {
+    line.split(' ').next().unwrap_or_default()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::suite;
     use crate::tree::Tree;
+    use std::process::Command;
 
     const TESTKIT: &str = "testkit.path = '../testkit'\n";
     const DOUBLES: &str = "store = { path = '../store', features = ['test-support'] }\n";
