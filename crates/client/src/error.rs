@@ -17,10 +17,7 @@ pub enum Error {
     #[error("cannot {verb} {subject}: invalid response: {what}")]
     Message { verb: &'static str, subject: String, what: String },
     /// No leader could be reached.
-    #[error(
-        "no master can be reached at {masters} ({why}); check that one is running and that {} is correct",
-        address_setting(.masters)
-    )]
+    #[error("no master can be reached at {masters} ({why}); {}", no_master_remedy(.masters, .why))]
     NoMaster { masters: String, why: String },
     /// A worker could not be reached.
     #[error("cannot reach worker {address} to {verb} {subject}: {why}")]
@@ -71,8 +68,18 @@ pub(crate) const ACT_AS: &str = "act as";
 /// The prefix of `masters` in an [`Error::NoMaster`] in ZooKeeper mode.
 pub(crate) const IN_ZOOKEEPER: &str = "the addresses in ZooKeeper";
 
-fn address_setting(masters: &str) -> &'static str {
-    if masters.starts_with(IN_ZOOKEEPER) { "goosefs.zookeeper.address" } else { "goosefs.master.rpc.addresses" }
+/// The end of `why` in an [`Error::NoMaster`] if masters respond, but none of them leads.
+pub(crate) const NO_MAJORITY: &str = "electing a leader needs a majority";
+
+fn no_master_remedy(masters: &str, why: &str) -> &'static str {
+    if why.ends_with(NO_MAJORITY) {
+        "check that most masters run, reach each other, and were formatted with the same \
+         goosefs.security.secret.key.file; their logs name the cause"
+    } else if masters.starts_with(IN_ZOOKEEPER) {
+        "check that one is running and that goosefs.zookeeper.address is correct"
+    } else {
+        "check that one is running and that goosefs.master.rpc.addresses is correct"
+    }
 }
 
 fn last_error_suffix(error: &Option<String>) -> String {

@@ -21,6 +21,10 @@ fn main() -> ExitCode {
     let cli = match cmd::Cli::try_parse_from(cmd::normalize_arguments(std::env::args_os())) {
         Ok(cli) => cli,
         Err(error) => {
+            if let Some(explanation) = cmd::equivalents::explain(&error) {
+                eprintln!("goosefs: {explanation}");
+                return ExitCode::from(EXIT_USAGE);
+            }
             // clap also returns `--help` and `--version` as errors, which are not failures. A failure to print cannot
             // be reported anywhere.
             let _ = error.print();

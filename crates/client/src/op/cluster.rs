@@ -5,12 +5,14 @@ use crate::{Error, FileSystem, MasterInfo, Result, WorkerStatus, transport};
 use futures::stream::{self, StreamExt};
 use proto::admin::admin_client::AdminClient;
 use proto::admin::change_members_request::Step;
+use proto::admin::worker_admin_client::WorkerAdminClient;
 use proto::admin::{
     AuditMetadataRequest, AuditMetadataResponse, BackupRequest, BackupResponse as Backup, CacheReportResponse,
     ChangeMembersRequest, CheckStoresRequest, CheckpointNowRequest, CompactMetastoreRequest, CompactMetastoreResponse,
     DamagedFile, DamagedFilesRequest, ElectRequest, EvictionReportResponse, MasterInfoRequest, MetadataReportRequest,
-    MetadataReportResponse, QuarantinedFile, QuarantinedRequest, ReloadSettingsResponse, SettingWarning,
-    SettingWarningsRequest, SkippedKeysRequest, SkippedKeysResponse, StoreFailure,
+    MetadataReportResponse, ProveStoreRequest, ProveStoreResponse, QuarantinedFile, QuarantinedRequest,
+    ReloadSettingsResponse, SettingWarning, SettingWarningsRequest, SkippedKeysRequest, SkippedKeysResponse,
+    StoreFailure,
 };
 use proto::grpc::block::{
     GetCapacityBytesPOptions, GetUsedBytesPOptions, GetWorkerLostStoragePOptions, GetWorkerReportPOptions, WorkerRange,
@@ -193,12 +195,29 @@ impl FileSystem {
     pub async fn cache_reports(&self) -> Result<Vec<(WorkerStatus, Result<CacheReportResponse>)>> {
         let live = self.shared.workers.live(&self.shared.master, "report on", "caches").await?;
         let query = |worker: WorkerStatus| async move {
-            let response = self.shared.workers.call(&worker, transport::cache_report).await;
-            let subject = || format!("the cache of worker {}:{}", worker.host, worker.port);
-            let response = response.map_err(|status| Error::refused("report on", subject(), &status));
+            let response = self.cache_report(&worker).await;
             (worker, response)
         };
         Ok(stream::iter(live.members.clone()).map(query).buffered(PARALLEL_CHECKS).collect().await)
+    }
+
+    /// Returns one entry of [`FileSystem::cache_reports`]. It never waits for a worker to register.
+    #[doc(hidden)]
+    pub async fn cache_report(&self, worker: &WorkerStatus) -> Result<CacheReportResponse> {
+        let response = self.shared.workers.call(worker, transport::cache_report).await;
+        let subject = || format!("the cache of worker {}:{}", worker.host, worker.port);
+        response.map_err(|status| Error::refused("report on", subject(), &status))
+    }
+
+    /// Makes a worker check its access to the store of a mount.
+    ///
+    /// Errors: Denied except for superusers; Unimplemented for a worker before 0.5.0.
+    #[doc(hidden)]
+    pub async fn prove_store(&self, worker: &WorkerStatus, mount: u64) -> Result<ProveStoreResponse> {
+        let call = |service| async move {
+            Ok(WorkerAdminClient::new(service).prove_store(ProveStoreRequest { mount }).await?.into_inner())
+        };
+        self.shared.workers.call(worker, call).await.map_err(|status| Error::refused("call", "the worker", &status))
     }
 
     /// Returns a worker's eviction mode and its hits in bytes. Errors: Unimplemented for a worker before 0.5.0.

@@ -34,7 +34,10 @@ pub enum Error {
     Connect { address: String, source: Cause },
     #[error("cannot authenticate as {user:?} at {address}")]
     Handshake { address: String, user: String, source: Box<tonic::Status> },
-    #[error("{address} closed the handshake without a response; it is stopping or is not a GooseFS server")]
+    #[error(
+        "{address} closed the handshake without a response; it is stopping, or this is not the RPC port of a GooseFS \
+         server (9200 for a master by default)"
+    )]
     HandshakeEnded { address: String },
     #[error("{user:?} is not a valid user name: {why}")]
     BadUser { user: String, why: &'static str },

@@ -28,6 +28,28 @@ pub fn master_hostname(settings: &Settings) -> String {
     with_brackets(&settings.word("goosefs.master.hostname"))
 }
 
+/// Returns the host of the master that runs on this machine. Without `goosefs.master.hostname`, a member of a group
+/// looks for itself in the list, so that all masters can share one site file.
+///
+/// Returns `None` unless exactly one entry has this master's port, and this machine's name or one of its addresses.
+pub fn own_master_hostname(settings: &Settings) -> Option<String> {
+    let group = settings.addresses(GROUP);
+    let configured = master_hostname(settings);
+    if group.len() < 2 || settings.source("goosefs.master.hostname") != Source::Default {
+        return Some(configured);
+    }
+    let own_port = settings.port("goosefs.master.embedded.journal.port");
+    let only_host = |is_own: &dyn Fn(&str) -> bool| {
+        let mut own = group.iter().filter(|(host, port)| *port == own_port && is_own(host));
+        own.next().filter(|_| own.next().is_none()).map(|(host, _)| with_brackets(host))
+    };
+    let machine = machine_name();
+    // Names come first, because they need no name server. Only a local address can be bound.
+    only_host(&|host| host == configured)
+        .or_else(|| only_host(&|host| host.eq_ignore_ascii_case(&machine)))
+        .or_else(|| only_host(&|host| UdpSocket::bind((host, 0)).is_ok()))
+}
+
 /// Returns the host that a worker advertises: the configured name, else this machine's address on the route to the
 /// cluster if `goosefs.network.ip.address.used` is set, else the machine's name.
 ///
@@ -44,8 +66,12 @@ pub fn worker_hostname(settings: &Settings) -> Result<String, Error> {
             settings.unusable(BY_ADDRESS, format!("no route to master {host} ({error}); set goosefs.worker.hostname"))
         });
     }
+    Ok(machine_name())
+}
+
+fn machine_name() -> String {
     let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    Ok(if name.is_empty() { "localhost".into() } else { name })
+    if name.is_empty() { "localhost".into() } else { name }
 }
 
 /// Finds this machine's address on the route to `host`, preferring IPv4.

@@ -153,13 +153,18 @@ fn java_options_warning(name: &str, value: &str) -> Option<String> {
 /// Returns a warning if a value in the site file has quotes or a trailing comment. Unlike a shell, the parser treats
 /// both as part of the value.
 fn syntax_warning(RawSetting { key, text, source }: &RawSetting) -> Option<String> {
-    let has_quotes = text.starts_with(['"', '\'', '“', '‘']);
-    let has_comment = text.split_whitespace().skip(1).any(|word| word.starts_with(['#', ';']));
-    (matches!(source, Source::File { .. }) && (has_quotes || has_comment)).then(|| {
+    (matches!(source, Source::File { .. }) && has_shell_syntax(text)).then(|| {
         format!(
             "setting {key} ({source}): quotes and trailing comments are part of the value; remove them if unintended"
         )
     })
+}
+
+/// Returns whether a value, or an item of a list, has quotes or a trailing comment.
+pub(super) fn has_shell_syntax(text: &str) -> bool {
+    let has_quotes = text.split(',').any(|item| item.trim_start().starts_with(['"', '\'', '“', '‘']));
+    let has_comment = text.split_whitespace().skip(1).any(|word| word.starts_with(['#', ';']) || word == "//");
+    has_quotes || has_comment
 }
 
 fn read_site_file(path: &Path) -> Result<Vec<RawSetting>, Error> {

@@ -12,9 +12,13 @@ const ROOT_OPTION: &str = "goosefs.master.mount.table.root.option.";
 /// Plain options and credentials.
 pub(super) type Options = (BTreeMap<String, String>, BTreeMap<String, Secret>);
 
-/// Returns the root store's address. A local path may be relative or contain redundant slashes.
+/// Returns the root store's address. A local path may be relative or contain redundant slashes. The value
+/// `none` gives [`StoreUri::NONE`].
 pub fn root_uri(settings: &Settings) -> Result<String, Error> {
     let uri = settings.word(ROOT);
+    if uri.eq_ignore_ascii_case("none") {
+        return Ok(StoreUri::NONE.to_owned());
+    }
     if uri.contains(":/") || StoreUri::parse(&uri).is_ok() {
         return Ok(uri);
     }

@@ -7,6 +7,7 @@ mod accounts;
 mod fail;
 mod fuse;
 mod list;
+pub(crate) mod marker;
 mod mutate;
 mod read;
 mod version;

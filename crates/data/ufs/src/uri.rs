@@ -87,6 +87,9 @@ pub struct StoreUri {
 }
 
 impl StoreUri {
+    /// The address that is recorded for `/` in a cluster without a root store. It is empty, and is mounted read-only.
+    pub const NONE: &str = "mem://none";
+
     /// Parses an address. An address that contains a credential is rejected, and the error does not repeat it.
     pub fn parse(text: &str) -> Result<StoreUri, UfsError> {
         let (scheme, rest) = match text.split_once("://") {

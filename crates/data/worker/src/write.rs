@@ -473,6 +473,12 @@ impl StoreWrite {
         if mounted.read_only() {
             return Err(WorkerError::Refused(format!("{mount} is mounted read-only; {store_path} cannot be written")));
         }
+        if let Err(error) = Box::pin(writes.mounts.check_shared(mount, &mounted)).await {
+            if !error.kind().is_transient() {
+                Box::pin(writes.resolver.link().abort_stream(file.container, true)).await;
+            }
+            return Err(error);
+        }
         let listed = writes.open_streams.add(&file);
         let text = |value: &str| (!value.is_empty()).then(|| value.to_owned());
         let DraftUpload { condition, headers, .. } = file.draft.as_deref().cloned().unwrap_or_default();

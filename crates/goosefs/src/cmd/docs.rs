@@ -37,7 +37,7 @@ fn cli_reference() -> String {
 
 /// Appends a section with the help text of each visible leaf command below `command`.
 fn write_sections(out: &mut String, command: &mut clap::Command) {
-    for sub in command.get_subcommands_mut().filter(|sub| !sub.is_hide_set()) {
+    for sub in command.get_subcommands_mut().filter(|sub| !sub.is_hide_set() && sub.get_name() != "help") {
         if sub.has_subcommands() {
             write_sections(out, sub);
         } else {

@@ -37,6 +37,7 @@ mod totals;
 mod touch;
 mod tree_progress;
 pub(super) mod ttl;
+mod typos;
 mod unreadable;
 mod verify;
 mod walk;

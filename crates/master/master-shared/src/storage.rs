@@ -17,8 +17,18 @@ pub fn open_log(
     bound_to: Option<ClusterId>,
 ) -> Result<(SegmentLog<RealDisk>, Recovered), Error> {
     let options = SegmentOptions { segment_bytes: config.segment_bytes };
-    let (log, recovered) = SegmentLog::open(RealDisk, &config.journal_dir, bound_to, options)
-        .map_err(|err| Error::Start(types::sentence(&err)))?;
+    let explain = |error| match error {
+        // The id of a group is derived from its key.
+        journal::Error::Foreign { path, found, expected } if bound_to == Some(expected) => Error::Start(format!(
+            "{} belongs to {found}: it was formatted for a single master, or with another key than {}; restore that \
+             key or correct goosefs.master.journal.folder; if this master has never served, run `goosefs formatMaster \
+             --force` to format it with the present key",
+            path.display(),
+            config.key_file.display()
+        )),
+        error => Error::Start(types::sentence(&error)),
+    };
+    let (log, recovered) = SegmentLog::open(RealDisk, &config.journal_dir, bound_to, options).map_err(explain)?;
     if let Some(cut) = &recovered.cut {
         tracing::warn!(file = %cut.path.display(), offset = cut.offset, "truncated a torn batch at the end of the log; it was never acknowledged");
     }

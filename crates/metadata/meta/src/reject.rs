@@ -17,7 +17,7 @@ pub enum Reject {
     Sticky { user: String, path: GfsPath },
     #[error("only a superuser may {what}; {user} is not a superuser")]
     NotSuperuser { user: String, what: &'static str },
-    #[error("namespace {0} is read-only; change it with `goosefs ns update` or write elsewhere")]
+    #[error("namespace {0} is read-only; {remedy}", remedy = read_only_remedy(.0))]
     ReadOnly(GfsPath),
     #[error("directory {0} is not empty; pass the recursive option to remove its contents")]
     NotEmpty(GfsPath),
@@ -111,6 +111,14 @@ pub enum Reject {
     UserDisabled(String),
     #[error("another owner holds a conflicting lock")]
     Locked,
+}
+
+fn read_only_remedy(mount: &GfsPath) -> &'static str {
+    if mount.is_root() {
+        "this cluster has no root store, so write inside one of the namespaces that `goosefs ns ls` shows"
+    } else {
+        "change it with `goosefs ns update` or write elsewhere"
+    }
 }
 
 impl Reject {

@@ -169,10 +169,14 @@ async fn handshake(address: &str, login: &Login, channel: Channel, id: &str) -> 
     let (close_sender, closed) = oneshot::channel::<()>();
     let open_end = stream::once(closed).filter_map(|_| std::future::ready(None));
     let outgoing = stream::once(std::future::ready(hello)).chain(open_end);
-    let handshake_error = |source: Status| Error::Handshake {
-        address: address.to_owned(),
-        user: login.identity.user.clone(),
-        source: Box::new(source),
+    let handshake_error = |source: Status| {
+        let address = address.to_owned();
+        if crate::is_server_response(&source) {
+            return Error::Handshake { address, user: login.identity.user.clone(), source: Box::new(source) };
+        }
+        // The peer does not speak gRPC, as on a web port, or has gone away.
+        tracing::debug!(address, %source, "the handshake broke off");
+        Error::HandshakeEnded { address }
     };
     let mut client = SaslAuthenticationServiceClient::new(channel);
     let mut responses = client.authenticate(outgoing).await.map_err(handshake_error)?.into_inner();

@@ -41,6 +41,13 @@ impl MasterLink {
         self.call(verb, &message, |mut client, request| async move { client.find_copies(request).await }).await
     }
 
+    /// Asks whether this link's master sees a marker in a local store.
+    pub async fn find_marker(&self, mount: MountId, marker: u64) -> Result<wire::FindMarkerResponse, WorkerError> {
+        let verb = "compare a local store with the master's";
+        let message = wire::FindMarkerRequest { mount: mount.0, marker, allow_standby: self.slot.is_some() };
+        self.call(verb, &message, |mut client, request| async move { client.find_marker(request).await }).await
+    }
+
     /// Returns the description of a mount, with its secrets decrypted.
     pub async fn mount(&self, mount: MountId) -> Result<MountInfo, WorkerError> {
         let call = self.call_with_session("get a mount from the master", self.timeout, |session| async move {

@@ -21,9 +21,15 @@ impl MasterLink {
             timeout: self.timeout,
             dial: Arc::clone(&self.dial),
             worker_identity: Arc::clone(&self.worker_identity),
+            grant_verifier: Arc::clone(&self.grant_verifier),
             state: tokio::sync::Mutex::default(),
         };
         (first..count).map(link).map(Arc::new).collect()
+    }
+
+    /// Returns the first address that this link may use.
+    pub fn address(&self) -> Option<String> {
+        self.candidates(0).into_iter().next().map(|(_, address)| address)
     }
 
     /// Returns whether no master currently has an address on this link.

@@ -148,6 +148,7 @@ impl Persister {
         cancelled: &mut watch::Receiver<bool>,
     ) -> Result<Option<StoredObject>, WorkerError> {
         let mounted = self.mounts.get(task.mount).await?;
+        Box::pin(self.mounts.check_shared(task.mount, &mounted)).await?;
         let key = parse_key(&task.key)?;
         let text = |value: &str| (!value.is_empty()).then(|| value.to_owned());
         let options = WriteOptions {

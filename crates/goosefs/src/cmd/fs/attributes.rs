@@ -1,6 +1,6 @@
 //! `goosefs fs chmod`, `chown` and `chgrp`
 
-use crate::cmd::{CommandResult, Context, PathArg};
+use crate::cmd::{CommandResult, Context, PathArg, account_names};
 use client::SetAttributes;
 use client::files::Change;
 use std::process::ExitCode;
@@ -50,13 +50,12 @@ fn parse_mode(text: &str) -> Result<Mode, String> {
 
 /// Splits `OWNER[:GROUP]`. Names from an OIDC issuer may contain colons, so a second separator is ambiguous.
 pub(super) fn parse_owner(text: &str) -> Result<(String, Option<String>), String> {
-    // An argument cannot contain NUL.
-    let names: Vec<String> = text.replace(r"\:", "\0").split(':').map(|name| name.replace('\0', ":")).collect();
+    let names = account_names::split(text);
     match names.as_slice() {
         _ if names.iter().any(String::is_empty) && names.len() <= 2 => Err("expected owner or owner:group".into()),
         [owner] => Ok((owner.clone(), None)),
         [owner, group] => Ok((owner.clone(), Some(group.clone()))),
-        _ => Err(format!(r"write each colon within a name as \:, as in '{}'", names.join(r"\:"))),
+        _ => Err(format!(r"write each colon within a name as \:, as in '{}'", account_names::escape(&names.join(":")))),
     }
 }
 
@@ -93,9 +92,9 @@ impl ChownArgs {
 
 impl ChgrpArgs {
     pub async fn run(&self, context: &Context) -> CommandResult {
-        let message = format!("Changed group of {} to {}", self.path.path, self.group);
-        let change =
-            SetAttributes { group: Some(self.group.clone()), recursive: self.recursive, ..SetAttributes::default() };
+        let group = account_names::unescape(&self.group);
+        let message = format!("Changed group of {} to {group}", self.path.path);
+        let change = SetAttributes { group: Some(group), recursive: self.recursive, ..SetAttributes::default() };
         set(context, &self.path, change, message).await
     }
 }

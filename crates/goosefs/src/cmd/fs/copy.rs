@@ -10,7 +10,7 @@ mod record;
 mod resume;
 
 use super::cp::TransferOptions;
-use super::{walk, wildcard};
+use super::{typos, walk, wildcard};
 use crate::cmd::role::StopSignals;
 use crate::cmd::{Context, PathArg};
 use crate::progress;
@@ -40,6 +40,13 @@ pub enum Location {
 }
 
 impl Location {
+    fn has_trailing_slash(&self) -> bool {
+        match self {
+            Location::Goose(path) => path.trailing_slash,
+            Location::Local(path) => path.as_os_str().as_encoded_bytes().ends_with(b"/"),
+        }
+    }
+
     fn file_name(&self) -> String {
         match self {
             Location::Goose(path) => path.path.file_name().to_owned(),
@@ -157,7 +164,11 @@ pub async fn run(from: Location, to: Location, options: CopyOptions, context: &C
     };
     sources.sort_by_key(|source| wildcard::is_published_last(&source.file_name()));
     let to = match to {
-        Location::Goose(to) => Location::Goose(wildcard::destination(&fs, &to.path, sources.len()).await?.into()),
+        Location::Goose(to) => {
+            let path = wildcard::destination(&fs, &to.path, sources.len()).await?;
+            typos::warn(&fs, [&path]).await;
+            Location::Goose(PathArg { path, ..to })
+        }
         Location::Local(ref path) if sources.len() > 1 && !path.is_dir() => {
             return Err(wildcard::needs_directory(to, sources.len()));
         }
@@ -191,6 +202,9 @@ async fn copy_source(
     let umask = roles::umask(&context.settings)?;
     let plan = plan(&fs, &from, &to, options.recursive).await?;
     let is_tree = !plan.directories.is_empty();
+    if !is_tree && to.has_trailing_slash() && !is_directory(&fs, &to).await? {
+        make_directories(&fs, &to, &[PlannedDirectory { relative_path: Vec::new(), mode: 0o777 }], umask).await?;
+    }
     let root = if merges && is_tree { to } else { destination(&fs, &from, to).await? };
     if let (Location::Goose(from), Location::Goose(root)) = (&from, &root)
         && root.path.is_within(&from.path)
@@ -299,14 +313,17 @@ fn plan_local(root: &Path) -> anyhow::Result<Plan> {
 /// Returns `to` joined with the source's name if `to` is an existing directory, and otherwise `to` itself.
 async fn destination(fs: &FileSystem, from: &Location, to: Location) -> anyhow::Result<Location> {
     let name = from.file_name();
-    let is_directory = match &to {
-        Location::Goose(path) => fs.find(&path.path).await?.is_some_and(|status| status.folder),
-        Location::Local(path) => path.is_dir(),
-    };
-    if !is_directory || name.is_empty() {
+    if !is_directory(fs, &to).await? || name.is_empty() {
         return Ok(to);
     }
     Ok(join_relative(&to, &[Name::new(&name)?])?)
+}
+
+async fn is_directory(fs: &FileSystem, location: &Location) -> client::Result<bool> {
+    Ok(match location {
+        Location::Goose(path) => fs.find(&path.path).await?.is_some_and(|status| status.folder),
+        Location::Local(path) => path.is_dir(),
+    })
 }
 
 fn join_relative(root: &Location, relative_path: &[Name]) -> Result<Location, types::PathError> {

@@ -24,6 +24,7 @@ pub struct Args {
 
 pub async fn run(args: &Args, kind: JobKind, context: &Context) -> CommandResult {
     let fs = context.connect_at(&[&args.from, &args.to]).await?;
+    super::typos::warn(&fs, [&args.to.path]).await;
     let (source, mut target) = (&args.from.path, args.to.path.clone());
     if !fs.status(source).await?.folder
         && (args.to.trailing_slash || fs.status(&target).await.is_ok_and(|target| target.folder))

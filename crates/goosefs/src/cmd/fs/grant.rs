@@ -1,7 +1,7 @@
 //! `goosefs fs grant`
 
 use super::attributes::parse_owner;
-use crate::cmd::{CommandResult, Context, PathArg};
+use crate::cmd::{CommandResult, Context, PathArg, account_names};
 use client::Team;
 use std::process::ExitCode;
 use ufs::StoreUri;
@@ -34,8 +34,8 @@ fn parse_team(text: &str) -> Result<Team, String> {
 
 fn parse_reader(text: &str) -> Result<Reader, String> {
     match text.split_once(':').filter(|(_, name)| !name.is_empty()) {
-        Some(("user", name)) => Ok(Reader::User(name.replace(r"\:", ":"))),
-        Some(("group", name)) => Ok(Reader::Group(name.replace(r"\:", ":"))),
+        Some(("user", name)) => Ok(Reader::User(account_names::unescape(name))),
+        Some(("group", name)) => Ok(Reader::Group(account_names::unescape(name))),
         _ => Err("expected user:NAME or group:NAME".into()),
     }
 }
@@ -60,10 +60,13 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
              Change them with `goosefs fs chown -R` and `goosefs fs chmod -R`."
         );
     }
+    let entry = format!("group:{}:--x", account_names::escape(group));
+    // A shell would remove the backslash.
+    let entry = if group.contains(':') { format!("'{entry}'") } else { entry };
     for ancestor in closed {
         eprintln!(
             "The team and its readers also need to traverse {ancestor}. Admit each of them, as in: \
-             goosefs fs setfacl -m group:{group}:--x {ancestor}"
+             goosefs fs setfacl -m {entry} {ancestor}"
         );
     }
     Ok(ExitCode::SUCCESS)

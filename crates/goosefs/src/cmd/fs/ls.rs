@@ -33,6 +33,9 @@ pub struct Args {
     /// Refresh metadata from the under store first
     #[arg(short = 'f')]
     force: bool,
+    /// Accepted for compatibility; listings are always long and complete
+    #[arg(short = 'l', visible_short_alias = 'a', action = clap::ArgAction::Count)]
+    _long: u8,
     /// Show human-readable sizes
     #[arg(short = 'h')]
     human: bool,

@@ -12,12 +12,15 @@ use types::{GfsPath, Mode};
 pub struct Args {
     #[arg(required = true, value_name = "PATH")]
     pub(super) paths: Vec<PathArg>,
+    /// Succeed if a directory already exists
+    #[arg(short = 'p', long)]
+    parents: bool,
 }
 
 pub async fn run(args: &Args, context: &Context) -> CommandResult {
     let mode = Mode::new(0o777 & !roles::umask(&context.settings)?);
     let fs = context.connect_at(&args.paths.iter().collect::<Vec<_>>()).await?;
-    let options = MakeDirectory { recursive: true, allow_exists: false, mode };
+    let options = MakeDirectory { recursive: true, allow_exists: args.parents, mode };
     let paths: Vec<GfsPath> = args.paths.iter().map(|path| path.path.clone()).collect();
     let outcomes = fs.make_directories(stream::iter(paths), options);
     many::report(outcomes, |path| format!("Successfully created directory {path}")).await

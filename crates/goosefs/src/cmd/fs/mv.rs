@@ -21,6 +21,11 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
     let target_directory = fs.find(&args.to.path).await?.filter(|status| status.folder);
     let to = match target_directory {
         Some(directory) => directory.path.join(&Name::new(args.from.path.file_name())?)?,
+        None if args.to.trailing_slash && !fs.status(&args.from.path).await?.folder => anyhow::bail!(
+            "cannot move {} into {}: it is not a directory; create it with `goosefs fs mkdir`",
+            args.from.path,
+            args.to.path
+        ),
         None => args.to.path.clone(),
     };
     tree_progress::with_progress(&fs, std::slice::from_ref(&args.from.path), fs.rename(&args.from.path, &to)).await?;

@@ -1,6 +1,6 @@
 //! `goosefs fs setfacl`
 
-use crate::cmd::{CommandResult, Context, PathArg};
+use crate::cmd::{CommandResult, Context, PathArg, account_names};
 use std::process::ExitCode;
 use types::{AclAction, AclChange, AclEntry, AclError, AclScope};
 
@@ -42,16 +42,11 @@ pub struct Args {
 struct Spec(Vec<AclEntry>);
 
 fn parse_entries(text: &str) -> Result<Spec, AclError> {
-    AclEntry::parse_list(&escape_colons(text)).map(Spec)
-}
-
-/// Accepts the same spelling as `fs chown` for a colon within a name.
-fn escape_colons(text: &str) -> String {
-    text.replace(r"\:", r"\x3a")
+    AclEntry::parse_list(&account_names::normalize(text)).map(Spec)
 }
 
 fn parse_removals(text: &str) -> Result<Spec, AclError> {
-    AclEntry::parse_removals(&escape_colons(text)).map(Spec)
+    AclEntry::parse_removals(&account_names::normalize(text)).map(Spec)
 }
 
 pub async fn run(args: &Args, context: &Context) -> CommandResult {

@@ -15,6 +15,9 @@ pub struct Args {
 }
 
 pub async fn run(args: &Args, context: &Context) -> CommandResult {
+    if let Some(directory) = args.paths.iter().find(|path| path.trailing_slash && !path.path.is_root()) {
+        anyhow::bail!("{}/ names a directory; create it with `goosefs fs mkdir`", directory.path);
+    }
     let mode = Mode::new(0o666 & !roles::umask(&context.settings)?);
     let fs = context.connect_at(&args.paths.iter().collect::<Vec<_>>()).await?;
     let options = WriteOptions { mode, ..WriteOptions::default() };

@@ -178,6 +178,10 @@ impl Sink {
             }
             Destination::Store(dir) => {
                 let store = stores.get(ROOT_MOUNT)?;
+                if store.uri() == ufs::StoreUri::NONE {
+                    let message = "this cluster has no root store to hold a backup; pass --local and a directory";
+                    return Err(Error::Refused(message.to_owned()));
+                }
                 let dir = dir.trim_matches('/');
                 let key = if dir.is_empty() { name.to_owned() } else { format!("{dir}/{name}") };
                 let uri = format!("{}/{key}", store.uri().trim_end_matches('/'));

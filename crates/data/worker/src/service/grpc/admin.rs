@@ -13,13 +13,14 @@ use proto::admin::{
     CacheEstimate, CacheReportRequest, CacheReportResponse, DescribeBlocksRequest, DescribeBlocksResponse,
     DirectoryUse, EvictionReportRequest, EvictionReportResponse, ExportBlockRequest, ExportBlockResponse, HeldBlock,
     HeldBlocksRequest, HeldBlocksResponse, LinkBlocksRequest, LinkBlocksResponse, PrefetchRequest, PrefetchResponse,
-    ReloadSettingsRequest, ReloadSettingsResponse, StorageDirectory, TransferRequest, TransferResponse,
+    ProveStoreRequest, ProveStoreResponse, ReloadSettingsRequest, ReloadSettingsResponse, StorageDirectory,
+    TransferRequest, TransferResponse,
 };
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Status, Streaming};
-use types::{BlockId, FileId, Principal};
+use types::{BlockId, FileId, MountId, Principal};
 
 /// How long `LinkBlocks` waits for the masters to learn the locations of the linked blocks.
 const LINK_REPORT_TIMEOUT: Duration = Duration::from_millis(250);
@@ -153,6 +154,11 @@ impl WorkerAdmin for Admin {
             estimates: report.estimates.iter().map(|it| estimate_to_wire(it, it.hit_bytes)).collect(),
             prefetched_bytes: reads.metrics.read_prefetched_bytes.get(),
         }))
+    }
+
+    async fn prove_store(&self, request: Request<ProveStoreRequest>) -> Result<Response<ProveStoreResponse>, Status> {
+        self.service.operators.check(rpc::caller(request.extensions())?, "check the under stores")?;
+        Ok(Response::new(self.service.writes.mounts.prove(MountId(request.get_ref().mount)).await))
     }
 
     async fn reload_settings(

@@ -5,7 +5,6 @@ use crate::output::{columns, percent, size};
 use client::{CacheReport, NamespaceUse, WorkerStatus};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use types::signed_size;
 
 type Reports = [(WorkerStatus, CacheReport)];
 
@@ -47,8 +46,7 @@ pub fn format_text(reports: &Reports) -> String {
     let mut total = NamespaceUse { path: "all".to_owned(), ..NamespaceUse::default() };
     per_namespace.iter().for_each(|stats| add(&mut total, stats));
     rows.extend(std::iter::once(&total).chain(&per_namespace).map(|stats| {
-        let removed: Vec<String> =
-            stats.left.iter().map(|removed| format!("{} {}", removed.blocks, removed.reason)).collect();
+        let removed: Vec<String> = stats.left.iter().map(describe_removal).collect();
         vec![
             stats.path.clone(),
             size(stats.held_bytes),
@@ -56,7 +54,7 @@ pub fn format_text(reports: &Reports) -> String {
             share(stats.found_reads, stats.reads),
             share(stats.found_bytes, stats.read_bytes),
             format!("{} in {} requests", size(stats.store_bytes), stats.store_requests),
-            format!("{} in {} requests", signed_size(stats.spared_bytes), stats.spared_requests),
+            describe_saving(stats.spared_bytes, stats.spared_requests),
             if removed.is_empty() { "-".to_owned() } else { removed.join(", ") },
         ]
     }));
@@ -77,6 +75,28 @@ pub fn format_text(reports: &Reports) -> String {
     }
     out.push_str(&format!("\nStorage directory usage:\n{}", columns(&rows)));
     out
+}
+
+/// Describes the traffic saved. Either figure is negative if the cache has cost more than direct reads would have.
+fn describe_saving(bytes: i64, requests: i64) -> String {
+    let amount = size(bytes.unsigned_abs());
+    let count = requests.unsigned_abs();
+    match (bytes < 0, requests < 0) {
+        (false, false) => format!("{amount} in {count} requests"),
+        (false, true) => format!("{amount} ({count} extra requests)"),
+        (true, false) => format!("{count} requests ({amount} extra)"),
+        (true, true) => format!("none ({amount} and {count} requests extra)"),
+    }
+}
+
+fn describe_removal(removed: &client::LeftBlocks) -> String {
+    let cause = match removed.reason.as_str() {
+        "room" => "evicted for space",
+        "watermark" => "evicted at the watermark",
+        "share" => "evicted over the cache share",
+        other => other,
+    };
+    format!("{} {cause}", removed.blocks)
 }
 
 pub fn to_json(namespace: &NamespaceUse) -> Value {

@@ -1,6 +1,7 @@
 //! The chart's values `rootStore` and `namespaces`, as it renders them into a ConfigMap.
 
 use super::overrides::{Field, Fields};
+use crate::cmd::account_names;
 use crate::cmd::kubernetes::Cluster;
 use crate::cmd::kubernetes::api::{Api, Kind};
 use anyhow::Context as _;
@@ -54,12 +55,14 @@ impl Entry {
 
     /// Returns the permissions and policies that are set. As with `fs chown`, the owner may include a group.
     pub fn fields(&self) -> Fields {
-        // With several colons, it is one name, such as that of a service account.
-        let with_group = self.owner.split_once(':').filter(|(_, group)| !group.contains(':'));
-        let (owner, owners_group) = with_group.unwrap_or((self.owner.as_str(), ""));
+        let mut names = account_names::split(&self.owner);
+        let owners_group = if names.len() == 2 { names.remove(1) } else { String::new() };
+        // With several plain colons, it is one name, such as that of a service account.
+        let owner = names.join(":");
+        let group = if self.group.is_empty() { owners_group } else { account_names::unescape(&self.group) };
         let fields = [
-            (Field::Owner, owner),
-            (Field::Group, if self.group.is_empty() { owners_group } else { self.group.as_str() }),
+            (Field::Owner, owner.as_str()),
+            (Field::Group, group.as_str()),
             (Field::Mode, self.mode.as_str()),
             (Field::WritePolicy, self.write_policy.as_str()),
             (Field::ReadPolicy, self.read_policy.as_str()),
@@ -72,6 +75,15 @@ impl Entry {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn owner_escapes_a_colon_as_chown_does() {
+        let names =
+            |owner: &str| Vec::from_iter(Entry { owner: owner.into(), ..Entry::default() }.fields().into_values());
+        assert_eq!(names(r"oidc\:ann"), ["oidc:ann"]);
+        assert_eq!(names(r"oidc\:ann:oidc\x3arisk"), ["oidc:ann", "oidc:risk"]);
+        assert_eq!(names("system:serviceaccount:ml:job"), ["system:serviceaccount:ml:job"]);
+    }
 
     #[test]
     fn entry_matches_any_spelling_of_its_store_and_sets_only_its_own_fields() {
