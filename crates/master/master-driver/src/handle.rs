@@ -8,9 +8,11 @@ use master_core::{Event, LoadRequest, Request, Ticket};
 use master_shared::Shared;
 use master_shared::error::Error;
 use meta::{Batch, BatchItem, BatchOp, Done, Op, Read, StoreError};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use store::ColdRead;
 use tokio::sync::oneshot;
 use types::{Monotonic, OperationId, Principal};
 
@@ -18,6 +20,10 @@ use types::{Monotonic, OperationId, Principal};
 pub const LONG_CALL: Duration = Duration::from_secs(280);
 /// A caller waits this long past its deadline, so that it normally receives the core's own, more specific error.
 const REPLY_GRACE: Duration = Duration::from_secs(1);
+/// How often one read waits for the disk on another thread. It starts over each time, so a longer one blocks instead.
+const COLD_READS_MAX: usize = 32;
+/// How long a read waits for another thread. A hanging under store may occupy all of them.
+const COLD_READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A handle to the core. Cheap to clone.
 #[derive(Clone)]
@@ -98,17 +104,43 @@ impl Handle {
     }
 
     /// Performs a linearizable read, which sees every change acknowledged before the call. Without a valid lease, it
-    /// waits for one round of heartbeats, which all waiting readers share.
+    /// waits for one round of heartbeats, which all waiting readers share. While it waits for a slow disk, the thread
+    /// serves its other connections.
     pub async fn read<R>(&self, mut read: impl FnMut(&dyn Read) -> Result<R, StoreError>) -> Result<R, Error> {
         slot::count_read();
-        if self.shared.leads() {
-            let result = self.shared.read_any(&mut read)?;
-            if self.shared.has_lease() {
-                return Ok(result);
+        let mut is_confirmed = false;
+        let mut cold_reads_left = COLD_READS_MAX;
+        loop {
+            let mut cold = None;
+            if is_confirmed || self.shared.leads() {
+                let state = &self.shared.state;
+                let attempt = match cold_reads_left {
+                    0 => Ok(self.shared.read_any(&mut read)),
+                    _ => state.read_resident(|view| read(view)).map(|result| result.map_err(Error::from)),
+                };
+                match attempt {
+                    Ok(result) if is_confirmed || result.is_err() || self.shared.has_lease() => return result,
+                    Ok(_) => {}
+                    Err(declined) => cold = Some(declined),
+                }
+            }
+            if let Some(cold) = cold {
+                cold_reads_left = if self.warm(cold).await { cold_reads_left - 1 } else { 0 };
+            } else {
+                self.call(self.deadline(), Event::Confirm).await?;
+                is_confirmed = true;
             }
         }
-        self.call(self.deadline(), Event::Confirm).await?;
-        self.shared.read_any(read)
+    }
+
+    /// Reads from the metastore's disk on another thread. Returns whether that succeeded.
+    fn warm(&self, cold: ColdRead) -> Pin<Box<dyn Future<Output = bool> + Send>> {
+        let shared = Arc::clone(&self.shared);
+        Box::pin(async move {
+            let Ok(runtime) = tokio::runtime::Handle::try_current() else { return false };
+            let task = runtime.spawn_blocking(move || shared.state.warm(&cold).is_ok());
+            matches!(tokio::time::timeout(COLD_READ_TIMEOUT, task).await, Ok(Ok(true)))
+        })
     }
 
     /// Returns whether the operation has taken effect and is still remembered, as of this call or later.
@@ -243,13 +275,13 @@ mod tests {
     use master_shared::config::MasterConfig;
     use master_shared::storage::open_namespace;
     use master_shared::{Leadership, Shared};
-    use meta::{Caller, Read};
+    use meta::{Caller, Change, Changes, Family, Key, Read, Store};
     use rpc::{SystemClock, SystemEntropy};
     use std::pin::pin;
     use std::sync::Arc;
     use std::task::{Context, Waker};
     use std::time::Duration;
-    use store::{HeapStore, MemoryDisk};
+    use store::{HeapStore, MemoryDisk, RocksConfig, RocksStore};
     use types::{ClusterId, GfsPath, Monotonic};
 
     fn empty_master() -> Arc<Shared> {
@@ -258,6 +290,42 @@ mod tests {
         let state = Arc::new(HeapStore::open(disk, ClusterId(1)).expect("formatted"));
         let opened = open_namespace(&MasterConfig::for_tests(), state, Arc::new(SystemClock), Arc::new(SystemEntropy));
         opened.expect("an empty metastore opens").0
+    }
+
+    #[test]
+    fn a_cold_read_leaves_its_thread_to_other_calls() {
+        const KEY: &[u8] = b"a key in no directory";
+        let dir = tempfile::tempdir().expect("a directory");
+        RocksStore::format(dir.path(), ClusterId(1)).expect("an empty directory");
+        let store = Arc::new(RocksStore::open(dir.path(), &RocksConfig::default(), ClusterId(1)).expect("formatted"));
+        let config = MasterConfig::for_tests();
+        let opened = open_namespace(&config, store.clone(), Arc::new(SystemClock), Arc::new(SystemEntropy));
+        let (handle, _inbox) = channel(opened.expect("an empty metastore opens").0);
+        handle.shared.set_leadership(Leadership { leads: true, lease_until: Monotonic(Duration::MAX) });
+        let mut changes = Changes::default();
+        for family in [Family::Edges, Family::Containers] {
+            changes.changes.push(Change { family, key: Key::new(KEY), value: Some("value".into()) });
+        }
+        store.commit(&changes).expect("a commit");
+        store.flush().expect("a flush");
+
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().max_blocking_threads(1).build();
+        let runtime = runtime.expect("a runtime");
+        let _context = runtime.enter();
+        let mut context = Context::from_waker(Waker::noop());
+        let (disk, disk_wait) = std::sync::mpsc::channel::<()>();
+        runtime.spawn_blocking(move || disk_wait.recv());
+        let get = |view: &dyn Read| view.get(Family::Edges, KEY);
+        let scan = |view: &dyn Read| view.scan(Family::Containers, b"a", b"b", 10);
+        let mut cold_get = pin!(handle.read(get));
+        let mut cold_scan = pin!(handle.read(scan));
+        assert!(cold_get.as_mut().poll(&mut context).is_pending());
+        assert!(cold_scan.as_mut().poll(&mut context).is_pending());
+        drop(disk);
+        assert_eq!(runtime.block_on(cold_get).expect("a read"), Some("value".into()));
+        assert_eq!(runtime.block_on(cold_scan).expect("a read").len(), 1);
+        assert!(pin!(handle.read(get)).poll(&mut context).is_ready());
+        assert!(pin!(handle.read(scan)).poll(&mut context).is_ready());
     }
 
     #[tokio::test]

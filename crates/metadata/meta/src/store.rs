@@ -116,6 +116,22 @@ pub trait Store: Read + Send + Sync {
     /// Atomically writes all changes and the applied index.
     fn commit(&self, changes: &Changes) -> Result<(), StoreError>;
 
+    /// Like [`Read::get`], but returns `None` instead of waiting for a disk.
+    fn get_resident(&self, family: Family, key: &[u8]) -> Option<Result<Option<Bytes>, StoreError>> {
+        Some(self.get(family, key))
+    }
+
+    /// Like [`Read::scan`], but returns `None` instead of waiting for a disk.
+    fn scan_resident(
+        &self,
+        family: Family,
+        start: &[u8],
+        end: &[u8],
+        limit: usize,
+    ) -> Option<Result<Vec<(Bytes, Bytes)>, StoreError>> {
+        Some(self.scan(family, start, end, limit))
+    }
+
     /// Returns the applied index of the last commit, or zero for an empty store.
     fn applied(&self) -> LogIndex;
 

@@ -30,7 +30,7 @@ pub use heap::MemoryDisk;
 pub use heap::{DirDisk, HeapDisk, HeapStore};
 pub use key::{APPLIED_KEY, is_internal_record};
 pub use live::{invalidate_live_bitmap, live_drift};
-pub use published::{Latest, Published, PublishedStatistics, Tracked};
+pub use published::{ColdRead, Latest, Published, PublishedStatistics, Tracked};
 pub use rocks::{Compression, Filter, Gap, Repaired, RocksConfig, RocksStore, Tables};
 
 #[doc(hidden)]

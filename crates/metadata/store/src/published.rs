@@ -4,16 +4,20 @@
 //! partial commit or wait for an unrelated one. After repeated conflicts a reader takes a latch, which prevents
 //! starvation. This module also maintains the record and page caches and the live-container bitmap.
 
+mod loader;
 mod stripes;
 mod tracked;
 
+pub use loader::ColdRead;
 pub use tracked::Tracked;
 
 use crate::cache::{self, Cache, CacheConfig, CacheStatistics, CachedRecord, Page, RecentPages};
 use crate::live::LiveBitmap;
 use bytes::Bytes;
+use loader::Loader;
 use meta::{Changes, Family, Read, Store, StoreError};
 use parking_lot::RwLock;
+use std::cell::OnceCell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use stripes::{Slot, Stripes};
@@ -35,6 +39,8 @@ pub struct Published<S: ?Sized> {
     caches: Option<Caches>,
     pub(crate) live: LiveBitmap,
     clock: Arc<dyn Clock>,
+    /// When a read from the store was last slow, on the monotonic clock.
+    last_slow_second: AtomicU64,
     retries: AtomicU64,
     latched: AtomicU64,
     store: Arc<S>,
@@ -70,6 +76,7 @@ impl<S: Store + ?Sized> Published<S> {
             latch: RwLock::new(()),
             caches: config.is_enabled().then(|| Caches::new(config, &clock, seed)),
             live: LiveBitmap::open(&*store)?,
+            last_slow_second: AtomicU64::new(clock.monotonic().0.as_secs()),
             clock,
             retries: AtomicU64::new(0),
             latched: AtomicU64::new(0),
@@ -147,9 +154,22 @@ impl<S: Store + ?Sized> Published<S> {
     /// discarded if a record that it read changed before its last read. Once the view is invalid, every read returns a
     /// `Busy` error, which `f` should propagate. The last attempt blocks the writer. Calling `read` or `publish` from
     /// within `f` can deadlock.
-    pub fn read<R>(&self, mut f: impl FnMut(&Tracked<'_, S>) -> R) -> R {
+    pub fn read<R>(&self, f: impl FnMut(&Tracked<'_, S>) -> R) -> R {
+        self.read_with(None, f)
+    }
+
+    /// Like [`Published::read`], but discards the result instead of waiting for a slow disk. The caller passes the error
+    /// to [`Published::warm`] on a thread that may block, and tries again.
+    pub fn read_resident<R>(&self, f: impl FnMut(&Tracked<'_, S>) -> R) -> Result<R, ColdRead> {
+        let declined = OnceCell::new();
+        let result = self.read_with(Some(&declined), f);
+        declined.into_inner().map_or(Ok(result), Err)
+    }
+
+    fn read_with<R>(&self, declined: Option<&OnceCell<ColdRead>>, mut f: impl FnMut(&Tracked<'_, S>) -> R) -> R {
+        let loader = || Loader { published: self, declined };
         for _ in 0..READ_RETRIES {
-            let view = Tracked::new(self);
+            let view = Tracked::new(loader());
             let result = f(&view);
             if !view.has_conflict() {
                 return result;
@@ -159,7 +179,7 @@ impl<S: Store + ?Sized> Published<S> {
         }
         self.latched.fetch_add(1, Ordering::Relaxed);
         let _shared = self.latch.read();
-        f(&Tracked::latched(self))
+        f(&Tracked::latched(loader()))
     }
 
     /// Returns the writer's view of the newest state. It needs no validation, because only the writer changes the
@@ -187,15 +207,22 @@ impl<S: Store + ?Sized> Published<S> {
     }
 
     /// Reads one record from the cache or the store. `version` is the version of `slot`, loaded before this call.
-    fn look_up(&self, family: Family, key: &[u8], slot: Slot, version: u64) -> Result<Option<Bytes>, StoreError> {
+    fn look_up(
+        &self,
+        store: &(impl Read + ?Sized),
+        family: Family,
+        key: &[u8],
+        slot: Slot,
+        version: u64,
+    ) -> Result<Option<Bytes>, StoreError> {
         let Some(caches) = self.caches.as_ref().filter(|_| cache::is_cacheable(family)) else {
-            return self.store.get(family, key);
+            return store.get(family, key);
         };
         if let Some(CachedRecord(value)) = caches.records.get(family, key) {
             return Ok(value);
         }
         let start_time = self.clock.monotonic();
-        let value = self.store.get(family, key)?;
+        let value = store.get(family, key)?;
         let load_time = self.clock.monotonic() - start_time;
         caches.records.fill(family, key, CachedRecord(value.clone()), load_time, || self.is_unchanged(slot, version));
         Ok(value)
@@ -205,19 +232,20 @@ impl<S: Store + ?Sized> Published<S> {
     /// is the version of the directory's `slot`, loaded before this call.
     fn page(
         &self,
+        store: &impl Read,
         (start, end): (&[u8], &[u8]),
         limit: usize,
         slot: Slot,
         version: u64,
     ) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
-        let Some(caches) = &self.caches else { return self.store.scan(Family::Edges, start, end, limit) };
-        let Some(pages) = &caches.pages else { return self.store.scan(Family::Edges, start, end, limit) };
+        let Some(caches) = &self.caches else { return store.scan(Family::Edges, start, end, limit) };
+        let Some(pages) = &caches.pages else { return store.scan(Family::Edges, start, end, limit) };
         let key = cache::page_key(start, end, limit);
         if let Some(page) = pages.get_if(Family::Edges, &key, |page: &Page| page.version == version) {
             return Ok(page.entries.to_vec());
         }
         let start_time = self.clock.monotonic();
-        let found = self.store.scan(Family::Edges, start, end, limit)?;
+        let found = store.scan(Family::Edges, start, end, limit)?;
         let load_time = self.clock.monotonic() - start_time;
         if caches.recent_pages.check_and_insert(pages.hash(Family::Edges, &key)) {
             let page = Page::copy(version, &found);
@@ -261,7 +289,7 @@ pub struct Latest<'a, S: ?Sized>(&'a Published<S>);
 impl<S: Store + ?Sized> Read for Latest<'_, S> {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         let slot = Stripes::of_key(family, key);
-        self.0.look_up(family, key, slot, self.0.stripes.version(slot))
+        self.0.look_up(&*self.0.store, family, key, slot, self.0.stripes.version(slot))
     }
 
     fn scan(&self, family: Family, start: &[u8], end: &[u8], limit: usize) -> Result<Vec<(Bytes, Bytes)>, StoreError> {

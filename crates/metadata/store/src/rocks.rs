@@ -18,8 +18,8 @@ use options::Tuning;
 use parking_lot::Mutex;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{
-    BottommostLevelCompaction, ColumnFamily, CompactOptions, DB, FlushOptions, ReadOptions, WaitForCompactOptions,
-    WriteBatch, WriteOptions, properties,
+    BottommostLevelCompaction, ColumnFamily, CompactOptions, DB, FlushOptions, ReadOptions, ReadTier,
+    WaitForCompactOptions, WriteBatch, WriteOptions, properties,
 };
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -209,24 +209,19 @@ impl RocksStore {
         Ok(applied)
     }
 
-    fn read_error(&self, verb: &str, family: Family, key: &[u8], error: &rocksdb::Error) -> StoreError {
-        let (dir, key) = (self.dir.display(), key.escape_ascii());
-        from_rocks(format_args!("cannot {verb} {}/{key} in the metadata database at {dir}", family.name()), error)
-    }
-}
-
-impl Read for RocksStore {
-    fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        let value = self.db.get_pinned_cf(self.family(family), key);
-        let value = value.map_err(|error| self.read_error("read", family, key, &error))?;
-        Ok(value.map(|value| Bytes::copy_from_slice(&value)))
-    }
-
-    fn scan(&self, family: Family, start: &[u8], end: &[u8], limit: usize) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
+    fn scan_tier(
+        &self,
+        tier: ReadTier,
+        family: Family,
+        start: &[u8],
+        end: &[u8],
+        limit: usize,
+    ) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
         if start >= end || limit == 0 {
             return Ok(Vec::new());
         }
         let mut options = ReadOptions::default();
+        options.set_read_tier(tier);
         options.set_iterate_upper_bound(end);
         // Prefix filters are valid only if all keys in the range share one prefix.
         options.set_total_order_seek(key::common_prefix(start, end).is_none());
@@ -242,9 +237,44 @@ impl Read for RocksStore {
         cursor.status().map_err(|error| self.read_error("list", family, start, &error))?;
         Ok(found)
     }
+
+    fn read_error(&self, verb: &str, family: Family, key: &[u8], error: &rocksdb::Error) -> StoreError {
+        let (dir, key) = (self.dir.display(), key.escape_ascii());
+        from_rocks(format_args!("cannot {verb} {}/{key} in the metadata database at {dir}", family.name()), error)
+    }
+}
+
+impl Read for RocksStore {
+    fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        let value = self.db.get_pinned_cf(self.family(family), key);
+        let value = value.map_err(|error| self.read_error("read", family, key, &error))?;
+        Ok(value.map(|value| Bytes::copy_from_slice(&value)))
+    }
+
+    fn scan(&self, family: Family, start: &[u8], end: &[u8], limit: usize) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
+        self.scan_tier(ReadTier::All, family, start, end, limit)
+    }
 }
 
 impl Store for RocksStore {
+    // RocksDB reports a block that is not in memory as an error. Any other error recurs in the ordinary read.
+    fn get_resident(&self, family: Family, key: &[u8]) -> Option<Result<Option<Bytes>, StoreError>> {
+        let mut options = ReadOptions::default();
+        options.set_read_tier(ReadTier::BlockCache);
+        let value = self.db.get_pinned_cf_opt(self.family(family), key, &options).ok()?;
+        Some(Ok(value.map(|value| Bytes::copy_from_slice(&value))))
+    }
+
+    fn scan_resident(
+        &self,
+        family: Family,
+        start: &[u8],
+        end: &[u8],
+        limit: usize,
+    ) -> Option<Result<Vec<(Bytes, Bytes)>, StoreError>> {
+        self.scan_tier(ReadTier::BlockCache, family, start, end, limit).ok().map(Ok)
+    }
+
     fn commit(&self, changes: &Changes) -> Result<(), StoreError> {
         let _commit_guard = self.commit_lock.lock();
         key::assert_commit(changes, self.applied());

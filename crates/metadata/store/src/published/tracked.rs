@@ -1,5 +1,6 @@
 //! A reader's consistent view, which tracks the versions that it has read.
 
+use super::loader::Loader;
 use super::stripes::{self, Slot, Stripes};
 use super::{Published, Store};
 use bytes::Bytes;
@@ -20,6 +21,7 @@ const DEDUP_THRESHOLD: usize = 1024;
 /// returns a `Busy` error.
 pub struct Tracked<'a, S: ?Sized> {
     published: &'a Published<S>,
+    loader: Loader<'a, S>,
     /// The reader holds the latch, so no commit can interfere.
     latched: bool,
     conflicted: Cell<bool>,
@@ -35,14 +37,15 @@ struct ReadSet {
 }
 
 impl<'a, S: Store + ?Sized> Tracked<'a, S> {
-    pub(super) fn new(published: &'a Published<S>) -> Tracked<'a, S> {
+    pub(super) fn new(loader: Loader<'a, S>) -> Tracked<'a, S> {
+        let published = loader.published;
         let read_set =
             ReadSet { seen: published.stripes.sequence(), versions: SmallVec::new(), dedup_at: DEDUP_THRESHOLD };
-        Tracked { published, latched: false, conflicted: Cell::new(false), read_set: RefCell::new(read_set) }
+        Tracked { published, loader, latched: false, conflicted: Cell::new(false), read_set: RefCell::new(read_set) }
     }
 
-    pub(super) fn latched(published: &'a Published<S>) -> Tracked<'a, S> {
-        Tracked { latched: true, ..Tracked::new(published) }
+    pub(super) fn latched(loader: Loader<'a, S>) -> Tracked<'a, S> {
+        Tracked { latched: true, ..Tracked::new(loader) }
     }
 
     /// Returns whether a commit may have made the results of this view inconsistent.
@@ -97,7 +100,7 @@ impl<S: Store + ?Sized> Read for Tracked<'_, S> {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         let slot = Stripes::of_key(family, key);
         let version = self.begin_read(slot)?;
-        let result = self.published.look_up(family, key, slot, version);
+        let result = self.published.look_up(&self.loader, family, key, slot, version);
         self.end_read()?;
         result
     }
@@ -106,9 +109,9 @@ impl<S: Store + ?Sized> Read for Tracked<'_, S> {
         let slot = Stripes::of_range(family, start, end);
         let version = self.begin_read(slot)?;
         let result = if family == Family::Edges && !slot.is_family_wide() {
-            self.published.page((start, end), limit, slot, version)
+            self.published.page(&self.loader, (start, end), limit, slot, version)
         } else {
-            self.published.store.scan(family, start, end, limit)
+            self.loader.scan(family, start, end, limit)
         };
         self.end_read()?;
         result
