@@ -24,8 +24,11 @@ mod recheck;
 mod reconcile;
 mod renew;
 mod request_locks;
+mod spans;
 mod stability;
+mod survey;
 mod sync_times;
+mod tree;
 
 pub use bound::{Bound, Demand, Freshness};
 pub use compare::{Comparison, PAGE_KEYS, Scope};

@@ -12,8 +12,8 @@ use rpc::ClusterKey;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use types::{ErrorKind, MountId, Quirks, Reason, Secret};
-use ufs::{Reachability, StoreUri, UfsError, UnderStore};
+use types::{ErrorKind, Monotonic, MountId, Quirks, Reason, Secret};
+use ufs::{LayerOptions, Reachability, StoreUri, UfsError, UnderStore};
 
 /// Context under which a mount's secrets are sealed at rest.
 pub const SECRET_CONTEXT: &str = "mount-secret";
@@ -89,6 +89,16 @@ impl Stores {
         Some(id)
     }
 
+    /// Returns whether a store has answered a lookup or listing since `since`, and has left none unanswered for
+    /// `latency_max`. Time in this master's own queues does not count.
+    pub fn is_responsive(&self, id: MountId, since: Monotonic, latency_max: Duration) -> bool {
+        let now = self.shared.clock.monotonic();
+        self.open.lock().get(&id).is_some_and(|OpenStore { reachability, .. }| {
+            reachability.last_answered_query() >= Some(since)
+                && reachability.oldest_open_query().is_none_or(|sent| now < sent + latency_max)
+        })
+    }
+
     /// Returns the mounts whose stores are open, in order.
     pub fn open_mounts(&self) -> Vec<MountId> {
         let mut mounts: Vec<MountId> = self.open.lock().keys().copied().collect();
@@ -148,7 +158,14 @@ impl Stores {
             learned.add(recorded.quirks);
         }
         let meter = self.ledger.meter(&self.shared, id);
-        let layered = opener.layered(store.clone()).metered(meter).rate_limited(self.shared.rates.limits.clone(), id);
+        let options = LayerOptions {
+            calls_max: self.shared.config.store_calls_max,
+            streams_max: self.shared.config.store_calls_max,
+            limit_setting: Some("goosefs.master.ufs.request.concurrency"),
+            ..LayerOptions::default()
+        };
+        let layered =
+            opener.layered(store.clone(), options).metered(meter).rate_limited(self.shared.rates.limits.clone(), id);
         let reachability = Arc::clone(layered.reachability());
         let store =
             OpenStore { store: Arc::new(layered), direct: store, reachability, revision: Some(recorded.revision) };

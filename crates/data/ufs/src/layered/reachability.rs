@@ -2,6 +2,7 @@
 
 use crate::error::{Failure, UfsError};
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use tokio::sync::watch;
 use types::Monotonic;
 
@@ -10,9 +11,55 @@ use types::Monotonic;
 pub struct Reachability {
     silent_since: Mutex<Option<Monotonic>>,
     is_cut_off: watch::Sender<bool>,
+    queries: Mutex<Queries>,
+}
+
+/// The lookups and listings that have left this process's queues.
+#[derive(Default)]
+struct Queries {
+    next_number: u64,
+    /// The start of each unanswered query, by number.
+    in_flight: BTreeMap<u64, Monotonic>,
+    last_success: Option<Monotonic>,
+}
+
+/// Counts a query as in flight until it is dropped.
+pub(super) struct Query<'a> {
+    queries: &'a Mutex<Queries>,
+    number: u64,
+}
+
+impl Query<'_> {
+    pub(super) fn succeed(self, now: Monotonic) {
+        self.queries.lock().last_success = Some(now);
+    }
+}
+
+impl Drop for Query<'_> {
+    fn drop(&mut self) {
+        self.queries.lock().in_flight.remove(&self.number);
+    }
 }
 
 impl Reachability {
+    /// Returns when the store last answered a lookup or a listing.
+    pub fn last_answered_query(&self) -> Option<Monotonic> {
+        self.queries.lock().last_success
+    }
+
+    /// Returns when the oldest unanswered lookup or listing was sent.
+    pub fn oldest_open_query(&self) -> Option<Monotonic> {
+        self.queries.lock().in_flight.values().next().copied()
+    }
+
+    pub(super) fn begin_query(&self, now: Monotonic) -> Query<'_> {
+        let mut queries = self.queries.lock();
+        let number = queries.next_number;
+        queries.next_number += 1;
+        queries.in_flight.insert(number, now);
+        Query { queries: &self.queries, number }
+    }
+
     /// Returns the start of the first request since the store's last useful response, if there is such a request.
     pub fn silent_since(&self) -> Option<Monotonic> {
         *self.silent_since.lock()

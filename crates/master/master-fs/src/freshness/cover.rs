@@ -76,7 +76,7 @@ impl FileSystem {
                 return load.await;
             };
             let renewal = Renewal::Range(directory.spot.inode.id, position.to_owned());
-            Ok(self.recheck_or_serve_stale(directory.spot.mount, renewal, load).await?.unwrap_or(cached))
+            Ok(self.recheck_or_serve_stale(directory, renewal, load).await?.unwrap_or(cached))
         })
     }
 

@@ -13,10 +13,10 @@ use super::reconcile::Reconciler;
 use super::request_locks::RequestKey;
 use crate::FileSystem;
 use master_shared::error::Error;
-use meta::{Caller, Status};
+use meta::{Caller, ResolvedInode, Status};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use types::{GfsPath, InodeId, Monotonic};
+use types::{InodeId, Monotonic};
 
 /// Maximum number of trees tracked at once.
 const MAX_WALKS: usize = 10_000;
@@ -29,7 +29,7 @@ const THRESHOLD_MAX: u32 = 256;
 const USEFUL_DIRECTORIES: usize = 3;
 
 #[derive(Default)]
-pub struct Walks(BTreeMap<GfsPath, Walk>);
+pub struct Walks(BTreeMap<InodeId, Walk>);
 
 struct Walk {
     last_listing: Monotonic,
@@ -42,13 +42,13 @@ struct Walk {
 
 impl Walks {
     /// Records that a directory below `root` must be listed in the store, and returns whether to list ahead.
-    fn record_listing(&mut self, root: &GfsPath, directory: InodeId, key: &str, now: Monotonic) -> bool {
+    fn record_listing(&mut self, root: InodeId, directory: InodeId, key: &str, now: Monotonic) -> bool {
         if self.0.len() >= MAX_WALKS {
             self.0.clear();
         }
         let new =
             || Walk { last_listing: now, last_directory: None, listings: 0, threshold: THRESHOLD_MIN, page_end: None };
-        let walk = self.0.entry(root.clone()).or_insert_with(new);
+        let walk = self.0.entry(root).or_insert_with(new);
         let pause = now - std::mem::replace(&mut walk.last_listing, now);
         let passes_page = walk.page_end.take_if(|end| end.as_str() < key).is_some();
         if pause >= BURST_WINDOW && !passes_page {
@@ -61,18 +61,18 @@ impl Walks {
         walk.listings > walk.threshold
     }
 
-    fn is_listing_ahead(&self, root: &GfsPath) -> bool {
-        self.0.get(root).is_some_and(|walk| walk.listings > walk.threshold)
+    fn is_listing_ahead(&self, root: InodeId) -> bool {
+        self.0.get(&root).is_some_and(|walk| walk.listings > walk.threshold)
     }
 
-    fn record_page(&mut self, root: &GfsPath, end: Option<String>) {
-        if let Some(walk) = self.0.get_mut(root) {
+    fn record_page(&mut self, root: InodeId, end: Option<String>) {
+        if let Some(walk) = self.0.get_mut(&root) {
             walk.page_end = end;
         }
     }
 
-    fn back_off(&mut self, root: &GfsPath) {
-        if let Some(walk) = self.0.get_mut(root) {
+    fn back_off(&mut self, root: InodeId) {
+        if let Some(walk) = self.0.get_mut(&root) {
             (walk.listings, walk.threshold) = (0, THRESHOLD_MAX.min(walk.threshold * 2));
         }
     }
@@ -86,34 +86,35 @@ impl FileSystem {
         directory: &Status,
         bound: Bound,
     ) -> Result<(), Error> {
-        let Some(root) = self.walk_root(directory, bound).await? else { return Ok(()) };
+        let Some(ResolvedInode { inode, path, .. }) = self.walk_root(directory, bound).await? else { return Ok(()) };
+        let root = inode.id;
         let now = self.shared().clock.monotonic();
-        if !self.checks.walks.lock().record_listing(&root, directory.spot.inode.id, &directory.spot.key, now) {
+        if !self.checks.walks.lock().record_listing(root, directory.spot.inode.id, &directory.spot.key, now) {
             return Ok(());
         }
         let _permit =
-            self.with_request_timeout(self.checks.request_locks.acquire(RequestKey::Walk(root.clone()))).await?;
-        if self.covered(directory, "", bound).is_some() || !self.checks.walks.lock().is_listing_ahead(&root) {
+            self.with_request_timeout(self.checks.request_locks.acquire(RequestKey::Walk(path.clone()))).await?;
+        if self.covered(directory, "", bound).is_some() || !self.checks.walks.lock().is_listing_ahead(root) {
             return Ok(());
         }
         let after = store_position(directory, "", true);
-        match self.load_page(reconciler, &recursive_scope(reconciler, &root), &after, PAGE_KEYS).await {
-            Ok(page) if is_useful(&page) => self.checks.walks.lock().record_page(&root, page.next),
+        match self.load_page(reconciler, &recursive_scope(reconciler, &path), &after, PAGE_KEYS).await {
+            Ok(page) if is_useful(&page) => self.checks.walks.lock().record_page(root, page.next),
             Err(error) if !error.is_final() => return Err(error),
             // A final error may mean that the credential allows only the directory's own prefix.
-            Ok(_) | Err(_) => self.checks.walks.lock().back_off(&root),
+            Ok(_) | Err(_) => self.checks.walks.lock().back_off(root),
         }
         Ok(())
     }
 
     /// Returns the highest ancestor that is connected to `directory` by recently listed directories, or else the
     /// parent.
-    async fn walk_root(&self, directory: &Status, bound: Bound) -> Result<Option<GfsPath>, Error> {
+    async fn walk_root(&self, directory: &Status, bound: Bound) -> Result<Option<ResolvedInode>, Error> {
         let (path, now) = (&directory.spot.path, self.shared().clock.monotonic());
         let Ok(resolved) = self.handle.read(|read| meta::resolve(read, &Caller::system(), path)).await? else {
             return Ok(None);
         };
-        let is_listed = |ancestor: &&meta::ResolvedInode| {
+        let is_listed = |ancestor: &&ResolvedInode| {
             let listed_at = self.checks.ranges(ancestor.inode.id, |ranges| Some(ranges.following("")?.1.at));
             listed_at.is_some_and(|listed_at| bound.accepts(listed_at) || now < listed_at + BURST_WINDOW)
         };
@@ -121,7 +122,7 @@ impl FileSystem {
             resolved.spots.iter().rev().skip(1).take_while(|ancestor| ancestor.mount == directory.spot.mount);
         let Some(parent) = ancestors.next() else { return Ok(None) };
         let root = ancestors.take_while(|ancestor| is_listed(&parent) && is_listed(ancestor)).last().unwrap_or(parent);
-        Ok(Some(root.path.clone()))
+        Ok(Some(root.clone()))
     }
 }
 
@@ -135,15 +136,15 @@ mod tests {
 
     #[test]
     fn a_slow_walk_continues_beyond_its_last_page() {
-        let root = GfsPath::parse("/t").expect("a path");
+        let root = InodeId(0);
         for (page_end, continues) in [(Some("t/4/f"), true), (Some("t/6/f"), false), (None, false)] {
             let mut walks = Walks::default();
             for number in 1..=3 {
                 let key = format!("t/{number}/");
-                assert_eq!(walks.record_listing(&root, InodeId(number), &key, Monotonic(Duration::ZERO)), number == 3);
+                assert_eq!(walks.record_listing(root, InodeId(number), &key, Monotonic(Duration::ZERO)), number == 3);
             }
-            walks.record_page(&root, page_end.map(str::to_owned));
-            assert_eq!(walks.record_listing(&root, InodeId(5), "t/5/", Monotonic(BURST_WINDOW * 100)), continues);
+            walks.record_page(root, page_end.map(str::to_owned));
+            assert_eq!(walks.record_listing(root, InodeId(5), "t/5/", Monotonic(BURST_WINDOW * 100)), continues);
         }
     }
 }

@@ -3,8 +3,10 @@
 use super::compare::Comparison;
 use super::due::Due;
 use super::outline::ListedRange;
+use super::price::{LISTED_ENTRIES_MIN, Served};
 use super::ranges::Listed;
 use super::reconcile::ReconcileOutcome;
+use super::spans::TreeKey;
 use crate::FileSystem;
 use master_shared::conventions::{is_commit_marker, table_of};
 use master_shared::error::Error;
@@ -112,16 +114,15 @@ impl Comparison {
         });
         // These records come first, because a recorded range is used at once.
         self.record_omitted(&directories).await?;
+        let shared_count = directories.first().and_then(|(_, root)| self.shared_count(root));
         for (range, directory) in &directories {
             let id = directory.spot.inode.id;
             if let Some(markers) = self.markers.as_ref().filter(|it| it.after.as_ref() < Some(&range.key)) {
                 fs.record_listed_marker(id, markers.keys.contains(&range.key), self.requested_at, markers.may_lag);
             }
-            fs.checks.record_range(
-                id,
-                &range.after,
-                Listed::new(range.until.clone(), self.requested_at, Some(self.seen)),
-            );
+            let served = shared_count.clone().unwrap_or_default();
+            let listed = Listed { until: range.until.clone(), at: self.requested_at, seen: Some(self.seen), served };
+            fs.checks.record_range(id, &range.after, listed);
             // A file system's directory has attributes, which only its parent's listing shows.
             if range.exists && !directory.spot.inode.extension().follows_store {
                 fs.checks.record_check(id, self.requested_at);
@@ -133,6 +134,19 @@ impl Comparison {
         let listed = directories.iter().map(|(range, directory)| (*range, directory.spot.inode.id));
         self.record_skipped(&listed.collect::<Vec<_>>());
         Ok(())
+    }
+
+    /// Returns one count of served entries for all directories, if this is a recursive page of the tree at `root` in a
+    /// bucket, and is large enough to be renewed as such.
+    fn shared_count(&self, root: &Status) -> Option<Served> {
+        let scope = self.ranges.first().filter(|scope| self.is_recursive && scope.path == root.spot.path)?;
+        let after = self.markers.as_ref()?.after.as_deref().unwrap_or_default();
+        let tree_key = |key: &str| TreeKey {
+            root: root.spot.inode.id,
+            position: key.strip_prefix(&scope.key).unwrap_or_default().to_owned(),
+        };
+        (self.objects.len() >= LISTED_ENTRIES_MIN as usize)
+            .then(|| Served::of_tree(tree_key(after), self.next.as_deref().map(tree_key)))
     }
 
     /// Attributes the page's skipped keys to directories. A page has only samples of these keys. Each sample counts in

@@ -74,7 +74,7 @@ impl FileSystem {
         if bound.since.is_some() && !bound.tolerates_failure() {
             return lookup.await;
         }
-        let found = self.recheck_or_serve_stale(directory.spot.mount, Renewal::Inode(inode), lookup).await?;
+        let found = self.recheck_or_serve_stale(directory, Renewal::Inode(inode), lookup).await?;
         Ok(found.unwrap_or_else(last_known))
     }
 

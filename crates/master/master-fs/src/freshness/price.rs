@@ -4,33 +4,70 @@
 //! its own price is renewed by a listing. Any other listing is a bet on further reads. It is made only after lookups
 //! have cost as much, and only while the earlier listings of that store have paid off.
 
+use super::spans::TreeKey;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use types::{InodeId, Monotonic, MountId};
 
 /// The price of a listing, in lookups. S3 charges 12.5.
-const LOOKUPS_PER_LISTING: u32 = 13;
+pub const LOOKUPS_PER_LISTING: u32 = 13;
+/// A listing of fewer entries cannot save its price after the lookups that precede it.
+pub const LISTED_ENTRIES_MIN: u32 = 2 * LOOKUPS_PER_LISTING;
+/// The readers of a recursive page that has served this many entries are expected to need the next page too.
+pub const SERVED_BEFORE_NEXT_PAGE: u32 = 64;
+/// The size of the bitmap in [`Served`], in words of 64 bits.
+const SERVED_WORDS: usize = 4;
 /// The credit for one saved lookup. A lookup that is sent earns 1, so that a lost bet is not the last one.
 const SAVED_LOOKUP: i64 = 64;
 const LISTING: i64 = LOOKUPS_PER_LISTING as i64 * SAVED_LOOKUP;
-const CREDIT_MAX: i64 = 8 * LISTING;
+/// The pages of a data set expire together, so the credit must last for all of their renewals.
+const CREDIT_MAX: i64 = 10_000 * LISTING;
 /// Maximum number of pages whose lookups are counted at once.
 const PAGES_MAX: usize = 100_000;
 
 /// A lower bound for the number of different entries that one listing has served.
 #[derive(Clone, Default, Debug)]
-pub struct Served(Arc<AtomicU64>);
+pub struct Served(Arc<ServedEntries>);
+
+#[derive(Default, Debug)]
+struct ServedEntries {
+    bitmap: [AtomicU64; SERVED_WORDS],
+    count: AtomicU32,
+    tree_page: Option<Box<TreePage>>,
+}
+
+/// A recursive page, which is renewed as a whole.
+#[derive(Debug)]
+pub struct TreePage {
+    pub after: TreeKey,
+    /// The start of the next page.
+    pub next: Option<TreeKey>,
+    pub is_renewal_queued: AtomicBool,
+}
 
 impl Served {
-    /// Returns whether the number has grown.
-    pub fn add(&self, inode: InodeId) -> bool {
-        let bit = 1 << (inode.0 % u64::from(u64::BITS));
-        self.0.load(Ordering::Relaxed) & bit == 0 && self.0.fetch_or(bit, Ordering::Relaxed) & bit == 0
+    /// Returns the count that all directories of a recursive page share.
+    pub fn of_tree(after: TreeKey, next: Option<TreeKey>) -> Served {
+        let page = TreePage { after, next, is_renewal_queued: AtomicBool::new(false) };
+        Served(Arc::new(ServedEntries { tree_page: Some(Box::new(page)), ..ServedEntries::default() }))
+    }
+
+    pub fn tree_page(&self) -> Option<&TreePage> {
+        self.0.tree_page.as_deref()
+    }
+
+    /// Returns the new number, if it has grown.
+    pub fn add(&self, inode: InodeId) -> Option<u32> {
+        let [low_byte, ..] = inode.0.to_le_bytes();
+        let word = &self.0.bitmap[usize::from(low_byte / 64)];
+        let bit = 1 << (low_byte % 64);
+        let is_new = word.load(Ordering::Relaxed) & bit == 0 && word.fetch_or(bit, Ordering::Relaxed) & bit == 0;
+        is_new.then(|| self.0.count.fetch_add(1, Ordering::Relaxed) + 1)
     }
 
     pub fn has_paid_off(&self) -> bool {
-        self.0.load(Ordering::Relaxed).count_ones() >= LOOKUPS_PER_LISTING
+        self.0.count.load(Ordering::Relaxed) >= LOOKUPS_PER_LISTING
     }
 }
 
@@ -59,10 +96,27 @@ impl Bets {
         self.earn(mount, SAVED_LOOKUP);
     }
 
+    pub fn record_sent_lookup(&mut self, mount: MountId) {
+        self.earn(mount, 1);
+    }
+
+    pub fn is_solvent(&self, mount: MountId) -> bool {
+        self.credit.get(&mount).is_none_or(|credit| *credit >= 0)
+    }
+
+    /// Pays for a listing. Returns false if the earlier ones have not paid off.
+    pub fn place(&mut self, mount: MountId) -> bool {
+        let is_solvent = self.is_solvent(mount);
+        if is_solvent {
+            self.earn(mount, -LISTING);
+        }
+        is_solvent
+    }
+
     /// Records a recheck in a directory with this many entries, and returns whether to list the page for it. Lookups
     /// from before `since` have expired.
     pub fn record_recheck(&mut self, page: &Page, entries: u64, since: Monotonic, now: Monotonic) -> bool {
-        if entries < u64::from(2 * LOOKUPS_PER_LISTING) {
+        if entries < u64::from(LISTED_ENTRIES_MIN) {
             return false;
         }
         if self.lookups.len() >= PAGES_MAX {
@@ -70,20 +124,16 @@ impl Bets {
         }
         let earlier = self.lookups.remove(page).filter(|lookups| lookups.first_at >= since);
         let lookups = earlier.unwrap_or(Lookups { first_at: now, count: 0 });
-        let is_solvent = self.earn(page.mount, 1) >= 0;
-        if is_solvent && lookups.count >= LOOKUPS_PER_LISTING {
-            self.earn(page.mount, -LISTING);
+        if lookups.count >= LOOKUPS_PER_LISTING && self.place(page.mount) {
             return true;
         }
         self.lookups.insert(page.clone(), Lookups { count: lookups.count.saturating_add(1), ..lookups });
         false
     }
 
-    /// Returns the new credit.
-    fn earn(&mut self, mount: MountId, amount: i64) -> i64 {
+    fn earn(&mut self, mount: MountId, amount: i64) {
         let credit = self.credit.entry(mount).or_default();
         *credit = CREDIT_MAX.min(*credit + amount);
-        *credit
     }
 }
 
@@ -105,8 +155,10 @@ mod tests {
                     listing = bets.record_recheck(&page, 1000, now, now).then(Served::default);
                     price += if listing.is_some() { LOOKUPS_PER_LISTING } else { 1 };
                 }
-                if listing.as_ref().is_some_and(|served| served.add(InodeId(file.into()))) {
-                    bets.record_saved_lookup(page.mount);
+                match &listing {
+                    Some(served) if served.add(InodeId(file.into())).is_some() => bets.record_saved_lookup(page.mount),
+                    Some(_) => {}
+                    None => bets.record_sent_lookup(page.mount),
                 }
             }
         }

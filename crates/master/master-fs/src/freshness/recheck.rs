@@ -1,15 +1,16 @@
-//! Checks known names whose metadata is due in the under store, by a lookup or by a page of their directory's listing.
+//! Checks known names whose metadata is due in the under store, by a lookup or by a page of a listing.
 
 use super::bound::{Bound, Freshness};
 use super::compare::PAGE_KEYS;
 use super::cover::ListPlan;
 use super::due::Evidence;
 use super::load::is_loaded;
-use super::price::Page;
+use super::price::{Page, SERVED_BEFORE_NEXT_PAGE, Served, TreePage};
 use super::ranges::just_before;
 use super::reconcile::Reconciler;
 use super::renew::Renewal;
 use super::request_locks::RequestKey;
+use super::tree::TreeRecheck;
 use crate::FileSystem;
 use futures::future::BoxFuture;
 use master_shared::error::Error;
@@ -17,7 +18,7 @@ use meta::{Caller, Mount, Node, Read, Reject, ResolvedInode, Status, StoreError}
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use types::{GfsPath, Monotonic, PersistenceState};
+use types::{GfsPath, Monotonic, MountId, PersistenceState};
 
 /// A bound below this age leaves no time for other calls to profit from a store request.
 const SHARED_AGE_MIN: Duration = Duration::from_millis(500);
@@ -40,12 +41,14 @@ impl FileSystem {
         let id = resolved.inode.id;
         let listed_at = self.checks.ranges(resolved.parent, |ranges| {
             let (after, listed) = ranges.containing(position_of(resolved)).filter(|(_, it)| bound.accepts(it.at))?;
-            // A directory on the way to a file saves no request, because the file's lookup would renew it.
-            if resolved.inode.directory().is_none_or(|it| it.children == 0) && listed.served.add(id) {
-                self.checks.bets.lock().record_saved_lookup(resolved.mount);
-            }
+            self.count_served(resolved, &listed.served);
             if bound.wants_renewal(listed.at) && listed.served.has_paid_off() {
-                self.checks.renewals.push(resolved.mount, Renewal::Range(resolved.parent, after.to_owned()));
+                match listed.served.tree_page() {
+                    Some(page) => self.queue_page(resolved.mount, page),
+                    None => {
+                        self.checks.renewals.push(resolved.mount, Renewal::Range(resolved.parent, after.to_owned()))
+                    }
+                }
                 return bound.renew_before;
             }
             Some(listed.at)
@@ -58,6 +61,29 @@ impl FileSystem {
             self.checks.renewals.push(resolved.mount, Renewal::Inode(id));
         }
         checked_at.is_some()
+    }
+
+    /// Credits a listing with the lookup that it has saved, and renews the next page ahead of a dense reader.
+    fn count_served(&self, resolved: &ResolvedInode, served: &Served) {
+        // A directory on the way to a file saves no request, because the file's lookup would renew it.
+        if resolved.inode.directory().is_some_and(|it| it.children > 0) {
+            return;
+        }
+        let Some(count) = served.add(resolved.inode.id) else { return };
+        self.checks.bets.lock().record_saved_lookup(resolved.mount);
+        if count == SERVED_BEFORE_NEXT_PAGE
+            && let Some(next) = served.tree_page().and_then(|page| page.next.clone())
+        {
+            self.checks.renewals.push(resolved.mount, Renewal::Page(next));
+        }
+    }
+
+    /// Queues the renewal of a recursive page once. Its successor may end earlier, and leave some directories to it.
+    fn queue_page(&self, mount: MountId, page: &TreePage) {
+        if !page.is_renewal_queued.load(Ordering::Relaxed) && self.checks.bets.lock().is_solvent(mount) {
+            page.is_renewal_queued.store(true, Ordering::Relaxed);
+            self.checks.renewals.push(mount, Renewal::Page(page.after.clone()));
+        }
     }
 
     fn recheck_stale<'a>(&'a self, status: &'a Status, bound: Bound) -> BoxFuture<'a, Result<(), Error>> {
@@ -76,7 +102,7 @@ impl FileSystem {
             if !bound.tolerates_failure() {
                 return check.await;
             }
-            self.recheck_or_serve_stale(status.spot.mount, Renewal::Inode(status.spot.inode.id), check).await.map(drop)
+            self.recheck_or_serve_stale(status, Renewal::Inode(status.spot.inode.id), check).await.map(drop)
         })
     }
 
@@ -87,9 +113,25 @@ impl FileSystem {
             && !status.mount.has_modes()
             && let Some(witness) = self.handle.read(|read| witness(read, status)).await?
         {
-            ignore_refusal(self.look_up_known(&witness).await)?;
-        } else if let Some(parent) = self.handle.read(|read| meta::by_inode(read, status.spot.parent)).await? {
-            self.relist(&parent, position_of(&status.spot), bound, false).await?;
+            self.recheck_in_tree(&witness, bound).await?;
+            if !self.is_fresh(&status.spot, bound) {
+                ignore_refusal(self.look_up_known(&witness).await)?;
+            }
+            return Ok(());
+        }
+        let in_tree = self.recheck_in_tree(status, bound).await?;
+        if in_tree == TreeRecheck::Pending || self.is_fresh(&status.spot, bound) {
+            return Ok(());
+        }
+        let Some(parent) = self.handle.read(|read| meta::by_inode(read, status.spot.parent)).await? else {
+            return Ok(());
+        };
+        let key = position_of(&status.spot);
+        // Where the pages of a large directory are unknown, only the spans can tell dense reads from sparse ones.
+        let is_page_known = parent.spot.inode.directory().is_some_and(|it| it.children < PAGE_KEYS as u64)
+            || self.listed_at(&parent, key).is_some();
+        if is_page_known || in_tree == TreeRecheck::NotApplicable {
+            self.relist(&parent, key, bound, false).await?;
         }
         Ok(())
     }
@@ -129,6 +171,7 @@ impl FileSystem {
         if !self.loads_ranges() {
             self.recheck_in_core(resolved).await?;
         } else if resolved.inode.is_directory() {
+            self.checks.bets.lock().record_sent_lookup(resolved.mount);
             self.look_up_directory(status, requested_at).await?;
         } else {
             has_answered = self.look_up(&status.mount, &resolved.path, requested_at).await?;
@@ -153,6 +196,7 @@ impl FileSystem {
         if path.below(&mount.path).is_some_and(|key| reserved.covers(key)) {
             return Ok(false);
         }
+        self.checks.bets.lock().record_sent_lookup(mount.id);
         let reconciler = Reconciler::new(self.clone(), mount.clone()).with_evidence(Evidence::Lookup(requested_at));
         self.with_request_timeout(Box::pin(reconciler.refresh(vec![path.clone()]))).await??;
         if !mount.has_modes()

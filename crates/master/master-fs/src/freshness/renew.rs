@@ -7,12 +7,14 @@ mod stale_log;
 
 use super::bound::{Bound, Freshness};
 use super::cover::ListPlan;
+use super::spans::TreeKey;
 use crate::FileSystem;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use master_shared::error::Error;
 use master_shared::timers::yield_now;
 use master_ufs::stores::store_error;
+use meta::Status;
 use parking_lot::Mutex;
 use queue::{StoreQueue, Task};
 use stale_log::StaleLog;
@@ -23,8 +25,10 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use types::{InodeId, MountId};
 
-/// How long a call waits for a recheck before it uses the last known state.
+/// How long a call waits for a slow store before it uses the last known state.
 const RECHECK_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a call waits while the store responds promptly, so that the delay lies in this master's queues and limits.
+const QUEUED_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a store's loop checks for due retries and for a change of its namespace.
 const TICK: Duration = Duration::from_millis(250);
 
@@ -33,6 +37,17 @@ pub enum Renewal {
     /// The page of a directory that starts at a position.
     Range(InodeId, String),
     Inode(InodeId),
+    /// The span of a tree that starts after a key, if it has enough lookups.
+    Span(TreeKey),
+    /// The recursive page that starts after a key.
+    Page(TreeKey),
+}
+
+/// The reason why a call has no result of its recheck.
+enum Unanswered {
+    KnownOutage,
+    SlowStore,
+    Queued,
 }
 
 #[derive(Default)]
@@ -45,6 +60,7 @@ pub struct Renewals {
 struct StoreState {
     queue: Mutex<StoreQueue>,
     changed: Notify,
+    task_finished: Notify,
 }
 
 impl Renewals {
@@ -52,6 +68,29 @@ impl Renewals {
         let store = self.store(mount);
         if store.queue.lock().push(renewal) {
             store.changed.notify_one();
+        }
+    }
+
+    /// Starts a renewal that a call will wait for, unless too many are running.
+    pub fn push_urgent(&self, mount: MountId, renewal: Renewal) {
+        let store = self.store(mount);
+        if store.queue.lock().push_urgent(renewal) {
+            store.changed.notify_one();
+        }
+    }
+
+    /// Waits while a renewal is pending, and returns whether it was. The caller needs a timeout, because a cancelled
+    /// renewal never finishes. Cancel-safe.
+    pub async fn wait_for(&self, mount: MountId, renewal: &Renewal) -> bool {
+        let store = self.store(mount);
+        let mut was_pending = false;
+        loop {
+            let finished = store.task_finished.notified();
+            if !store.queue.lock().is_pending(renewal) {
+                return was_pending;
+            }
+            was_pending = true;
+            finished.await;
         }
     }
 
@@ -140,6 +179,7 @@ fn run_task<'a>(fs: &'a FileSystem, mount: MountId, store: &'a StoreState, task:
         // Other final errors mean that nothing is left to renew, for example because the directory is gone.
         let failure = result.err().filter(|error| matches!(error, Error::UnderStore { .. }) || !error.is_final());
         store.queue.lock().finish(task, failure.map(|error| error.to_string()));
+        store.task_finished.notify_waiters();
     })
 }
 
@@ -166,42 +206,68 @@ impl FileSystem {
     /// last known state.
     pub(super) async fn recheck_or_serve_stale<T>(
         &self,
-        mount: MountId,
+        status: &Status,
         renewal: Renewal,
         recheck: impl Future<Output = Result<T, Error>>,
     ) -> Result<Option<T>, Error> {
+        let mount = status.spot.mount;
         let store = self.checks.renewals.store(mount);
         let has_outage = store.queue.lock().has_outage();
-        let outcome = if has_outage { None } else { self.shared().timeout(RECHECK_TIMEOUT, recheck).await };
+        let outcome = if has_outage {
+            Err(Unanswered::KnownOutage)
+        } else {
+            tokio::select! {
+                biased;
+                result = recheck => Ok(result),
+                reason = self.recheck_timeout(mount) => Err(reason),
+            }
+        };
         let now = self.shared().clock.monotonic();
         let mut queue = store.queue.lock();
         match outcome {
-            Some(Ok(fresh)) => return Ok(Some(fresh)),
-            Some(Err(error @ Error::UnderStore { .. })) if error.is_final() => {
+            Ok(Ok(fresh)) => return Ok(Some(fresh)),
+            Ok(Err(error @ Error::UnderStore { .. })) if error.is_final() => {
                 queue.record_refusal(now, renewal, error.to_string());
             }
-            Some(Err(error @ Error::UnderStore { .. })) => queue.record_failure(now, renewal, error.to_string()),
-            Some(Err(error)) if error.is_final() || matches!(error, Error::NotLeader | Error::Stopping) => {
+            Ok(Err(error @ Error::UnderStore { .. })) => queue.record_failure(now, renewal, error.to_string()),
+            Ok(Err(error)) if error.is_final() || matches!(error, Error::NotLeader | Error::Stopping) => {
                 return Err(error);
             }
-            None if !has_outage => {
+            Err(Unanswered::SlowStore) => {
                 queue.record_failure(now, renewal, format!("no response within {RECHECK_TIMEOUT:?}"))
             }
             // The master is busy, or the outage is already known.
-            Some(Err(_)) | None => queue.defer(now, renewal),
+            Ok(Err(_)) | Err(Unanswered::Queued | Unanswered::KnownOutage) => queue.defer(now, renewal),
         }
         store.changed.notify_one();
         self.shared().metrics.stale_answers.fetch_add(1, Ordering::Relaxed);
         Ok(None)
     }
 
+    /// Completes when a call has waited long enough for its recheck.
+    async fn recheck_timeout(&self, mount: MountId) -> Unanswered {
+        let clock = &self.shared().clock;
+        let began = clock.monotonic();
+        while clock.monotonic() < began + QUEUED_TIMEOUT {
+            self.shared().sleep(RECHECK_TIMEOUT).await;
+            if !self.stores.is_responsive(mount, began, RECHECK_TIMEOUT / 2) {
+                return Unanswered::SlowStore;
+            }
+        }
+        Unanswered::Queued
+    }
+
     async fn renew(&self, renewal: &Renewal) -> Result<(), Error> {
-        let (Renewal::Range(inode, _) | Renewal::Inode(inode)) = renewal;
+        let inode = match renewal {
+            Renewal::Range(inode, _) | Renewal::Inode(inode) => inode,
+            Renewal::Span(after) | Renewal::Page(after) => &after.root,
+        };
         let Some(status) = self.handle.read(|read| meta::by_inode(read, *inode)).await? else { return Ok(()) };
         let demand = self.demand(Freshness::Once);
         let bound = match renewal {
             Renewal::Range(..) => self.listing_bound(&status, demand),
             Renewal::Inode(_) => self.entry_bound(&status, demand),
+            Renewal::Span(_) | Renewal::Page(_) => self.bound(&status.mount, demand),
         };
         let Some(due) = bound.renew_before else { return Ok(()) };
         match renewal {
@@ -209,6 +275,8 @@ impl FileSystem {
                 self.cover(&status, position, ListPlan::plain(Bound::since(due))).await.map(drop)
             }
             Renewal::Inode(_) => self.recheck(&status, Bound::since(due)).await.map(drop),
+            Renewal::Span(after) => self.renew_span(&status, after, Bound::since(due)).await,
+            Renewal::Page(after) => self.renew_page(&status, after, Bound::since(due)).await,
         }
     }
 }

@@ -11,11 +11,12 @@ use super::price::Bets;
 use super::ranges::{Listed, Ranges};
 use super::renew::Renewals;
 use super::request_locks::RequestLocks;
+use super::spans::Spans;
 use crate::steady::HeldRanges;
 use hashbrown::HashMap;
 use master_core::neighbours::Neighbours;
 use master_shared::Shared;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::Hash;
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -34,17 +35,18 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(60);
 #[derive(Default)]
 pub struct SyncTimes {
     last_ns: AtomicU64,
-    listed: RwLock<GenerationalMap<InodeId, Ranges>>,
-    lookups: RwLock<GenerationalMap<InodeId, Monotonic>>,
-    missing: RwLock<GenerationalMap<GfsPath, Monotonic>>,
-    markers: RwLock<GenerationalMap<InodeId, Marker>>,
+    listed: Table<InodeId, Ranges>,
+    lookups: Table<InodeId, Monotonic>,
+    missing: Table<GfsPath, Monotonic>,
+    markers: Table<InodeId, Marker>,
     /// The keys that have no inode, by directory and position.
-    omitted: RwLock<GenerationalMap<InodeId, BTreeMap<String, Omitted>>>,
+    omitted: Table<InodeId, BTreeMap<String, Omitted>>,
     /// The applied index at earlier times, oldest first.
     samples: Mutex<VecDeque<(Monotonic, LogIndex)>>,
     has_led: AtomicBool,
     pub(super) due: RwLock<DueTimes>,
     pub(super) bets: Mutex<Bets>,
+    pub(super) spans: Mutex<Spans>,
     pub(crate) held_ranges: HeldRanges,
     pub(super) neighbours: Mutex<Neighbours>,
     pub(super) walks: Mutex<Walks>,
@@ -167,6 +169,34 @@ impl SyncTimes {
     }
 }
 
+/// A bounded map that any number of calls read at once.
+struct Table<K, V>(RwLock<GenerationalMap<K, V>>);
+
+impl<K, V> Table<K, V> {
+    fn read(&self) -> RwLockReadGuard<'_, GenerationalMap<K, V>> {
+        self.0.read()
+    }
+
+    /// Locks the table for a change, and starts a new generation if the current one is full.
+    fn write(&self) -> RwLockWriteGuard<'_, GenerationalMap<K, V>> {
+        let mut map = self.0.write();
+        if map.weight >= GENERATION_CAPACITY {
+            let full = std::mem::take(&mut map.current);
+            let oldest = std::mem::replace(&mut map.previous, full);
+            map.weight = 0;
+            // Freeing a generation takes long, and every lookup needs the lock.
+            RwLockWriteGuard::unlocked(&mut map, || drop(oldest));
+        }
+        map
+    }
+}
+
+impl<K, V> Default for Table<K, V> {
+    fn default() -> Table<K, V> {
+        Table(RwLock::new(GenerationalMap { current: HashMap::new(), previous: HashMap::new(), weight: 0 }))
+    }
+}
+
 /// A map with two generations, which drops the entries that were not written for a whole generation.
 struct GenerationalMap<K, V> {
     current: HashMap<K, V>,
@@ -175,21 +205,12 @@ struct GenerationalMap<K, V> {
     weight: usize,
 }
 
-impl<K, V> Default for GenerationalMap<K, V> {
-    fn default() -> GenerationalMap<K, V> {
-        GenerationalMap { current: HashMap::new(), previous: HashMap::new(), weight: 0 }
-    }
-}
-
 impl<K: Eq + Hash, V: Default> GenerationalMap<K, V> {
     fn get(&self, key: &K) -> Option<&V> {
         self.current.get(key).or_else(|| self.previous.get(key))
     }
 
     fn entry(&mut self, key: K, weigh: impl FnOnce(&V) -> usize) -> &mut V {
-        if self.weight >= GENERATION_CAPACITY {
-            (self.previous, self.weight) = (std::mem::take(&mut self.current), 0);
-        }
         self.current.entry(key).or_insert_with_key(|key| {
             let value = self.previous.remove(key).unwrap_or_default();
             self.weight += weigh(&value);
@@ -201,6 +222,24 @@ impl<K: Eq + Hash, V: Default> GenerationalMap<K, V> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_reader_waits_neither_for_another_nor_while_a_generation_is_freed() {
+        static TABLE: std::sync::LazyLock<Table<u32, Reader>> = std::sync::LazyLock::new(Table::default);
+        static READS: AtomicU64 = AtomicU64::new(0);
+        #[derive(Default)]
+        struct Reader;
+        impl Drop for Reader {
+            fn drop(&mut self) {
+                let guards = [TABLE.0.try_read(), TABLE.0.try_read()];
+                READS.fetch_add(u64::from(guards.iter().all(Option::is_some)), Ordering::Relaxed);
+            }
+        }
+        for key in 0..3 {
+            TABLE.write().entry(key, |_| GENERATION_CAPACITY);
+        }
+        assert_eq!(READS.load(Ordering::Relaxed), 1);
+    }
 
     #[test]
     fn tables_are_bounded_and_keep_renewed_entries() {

@@ -13,6 +13,8 @@ use types::{Backoff, Monotonic};
 /// Maximum number of queued renewals. Further ones are dropped, and the next reader of that metadata rechecks it.
 const QUEUED_MAX: usize = 10_000;
 const CONCURRENCY: usize = 16;
+/// Maximum number of urgent renewals. Further callers send lookups instead of waiting.
+const URGENT_MAX: usize = 8;
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(5));
 const REFUSALS_BEFORE_PROBE: u32 = 3;
 /// A failure is forgotten after this time without a stale answer, so that an unused store is not retried forever.
@@ -29,6 +31,8 @@ pub(super) struct StoreQueue {
     queue: VecDeque<Renewal>,
     /// The queued and the running renewals.
     pending: HashSet<Renewal>,
+    /// The pending renewals that calls wait for. They have slots of their own, because other renewals wait for them too.
+    urgent: HashSet<Renewal>,
     is_probing: bool,
 
     /// The cause of the current outage.
@@ -57,6 +61,20 @@ impl StoreQueue {
             self.queue.push_back(renewal);
         }
         is_added
+    }
+
+    /// Like [`StoreQueue::push`], for a renewal that starts at once.
+    pub fn push_urgent(&mut self, renewal: Renewal) -> bool {
+        let is_added = !self.is_backing_off && self.urgent.len() < URGENT_MAX && self.pending.insert(renewal.clone());
+        if is_added {
+            self.urgent.insert(renewal.clone());
+            self.queue.push_front(renewal);
+        }
+        is_added
+    }
+
+    pub fn is_pending(&self, renewal: &Renewal) -> bool {
+        self.pending.contains(renewal)
     }
 
     pub fn has_outage(&self) -> bool {
@@ -126,6 +144,7 @@ impl StoreQueue {
     /// A renewal can complete without a store request, so its end does not end an outage.
     fn finish_renewal(&mut self, renewal: &Renewal, has_failed: bool) {
         self.pending.remove(renewal);
+        self.urgent.remove(renewal);
         let was_refused = self.refusal.as_ref().is_some_and(|refusal| refusal.renewal == *renewal);
         if has_failed {
             // The retries of a refused path must not delay the renewals of other paths.
@@ -172,7 +191,7 @@ impl StoreQueue {
 
     fn start_renewal(&mut self) -> Option<Task> {
         let running = self.pending.len() - self.queue.len();
-        if running < CONCURRENCY { self.queue.pop_front().map(Task::Renew) } else { None }
+        if running < CONCURRENCY + self.urgent.len() { self.queue.pop_front().map(Task::Renew) } else { None }
     }
 
     fn forget_failure(&mut self) {
@@ -180,6 +199,7 @@ impl StoreQueue {
         self.refusal = None;
         for renewal in self.queue.drain(..) {
             self.pending.remove(&renewal);
+            self.urgent.remove(&renewal);
         }
     }
 }
