@@ -63,10 +63,9 @@ def test_a_batch_over_many_small_directories_appears_as_their_tree(cluster, nati
     files = {f"images/{number}/f": b"x" * 100 for number in range(200)}
     bucket.put_many(files)
     assert list(native.cat([f"/data/{key}" for key in files]).values()) == list(files.values())
-    eventually(lambda: top(cluster)["total"]["reads"] >= 200)
-    report = top(cluster)
-    assert sum(sources(report["total"]).values()) == 20_000
-    assert report["directories"][0]["path"] == "/data/images"
+    # Hits are left out, because the client repeats the reads of a slow batch.
+    eventually(lambda: sum(map(top(cluster)["total"].get, ["storeBytes", "prefetchedBytes"])) == 20_000)
+    assert top(cluster)["directories"][0]["path"] == "/data/images"
 
 
 def test_the_live_view_refreshes_fits_the_terminal_and_shows_names_as_text(cluster, fs):

@@ -3,6 +3,7 @@
 import pytest
 
 from monitoring.activity import MIB, await_row
+from s3.gateway import Endpoint, local_port, read
 from web.support import login_link
 
 pytestmark = pytest.mark.full
@@ -19,9 +20,9 @@ def test_the_page_shows_directories_users_advice_and_the_hit_ratio_by_size(page,
     bucket.put_many({f"train/{number}": b"x" * MIB for number in range(24)} | {f"{MARKUP}/f": b"x" * MIB})
     for _ in range(4):
         cluster.cli("fs", "cat", f"/data/{MARKUP}/f", user="bob")
-    trainer = cluster.client({"goosefs.security.login.username": "ann"})
+    trainer = Endpoint.create_key(cluster.cli, local_port(cluster), "ann").client()
     for number in [*range(24)] * 3:
-        trainer.read_file(f"/data/train/{number}")
+        read(trainer, f"train/{number}")
     hits = await_row(cluster, "/data/train", 72 * MIB)["cacheBytes"] / (72 * MIB)
 
     page.follow("5 min")
