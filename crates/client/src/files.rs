@@ -70,7 +70,11 @@ impl Files {
     {
         let response = self.fs.shared.master.call(verb, subject, request).await?;
         FileError::check(verb, subject, response.failure)?;
-        Entry::from_wire(response.entry.unwrap_or_default())
+        let mut entry = response.entry.unwrap_or_default();
+        if let Some(info) = &mut entry.info {
+            self.fs.shared.grants.extract(info);
+        }
+        Entry::from_wire(entry)
     }
 
     async fn request_done<M>(&self, verb: &'static str, subject: &str, request: M) -> Result<()>

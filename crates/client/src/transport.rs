@@ -56,6 +56,8 @@ pub(crate) struct ReadSpec {
     pub bypasses_cache: bool,
     /// Whether to ask a worker on this host for the block's descriptor.
     pub may_lease: bool,
+    /// The leader's signed permission for this read. May be empty.
+    pub grant: Bytes,
     /// For a sequential read, the number of messages that the worker may send ahead. `None` for a positioned read.
     pub prefetch_window: Option<u32>,
 }

@@ -3,12 +3,12 @@
 use crate::error::{Exception, Result};
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
+use settings::{Limits, Machine};
 use std::sync::LazyLock;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinError;
 use tokio_util::task::AbortOnDropHandle;
 
-const THREADS_MAX: usize = 16;
 /// Maximum number of blocking threads. They resolve host names and wait for the disk in short-circuit reads.
 const BLOCKING_THREADS_MAX: usize = 32;
 
@@ -18,7 +18,7 @@ pub type Pending<T> = Shared<BoxFuture<'static, Result<T>>>;
 pub fn get() -> Result<&'static Runtime> {
     static RUNTIME: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
         let runtime = Builder::new_multi_thread()
-            .worker_threads(std::thread::available_parallelism().map_or(1, usize::from).min(THREADS_MAX))
+            .worker_threads(Limits::derive(&Machine::of_process()).hadoop_threads)
             .max_blocking_threads(BLOCKING_THREADS_MAX)
             .thread_name("goosefs-native")
             .enable_all()

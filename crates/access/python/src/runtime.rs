@@ -4,14 +4,13 @@ use crate::error::exception;
 use client::files::Result;
 use pyo3::exceptions::PyOSError;
 use pyo3::prelude::*;
+use settings::{Limits, Machine};
 use std::ops::Deref;
 use std::sync::LazyLock;
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 
-/// A host runs many loader processes, and calling threads do much of the work themselves.
-const THREADS_MAX: usize = 4;
 /// Blocking threads resolve host names and wait for the disk.
 const BLOCKING_THREADS_MAX: usize = 32;
 /// How often a waiting call checks for signals and cancellation.
@@ -19,7 +18,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 static RUNTIME: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
     Builder::new_multi_thread()
-        .worker_threads(std::thread::available_parallelism().map_or(1, usize::from).min(THREADS_MAX))
+        .worker_threads(Limits::derive(&Machine::of_process()).python_threads)
         .max_blocking_threads(BLOCKING_THREADS_MAX)
         .thread_name("goosefs-io")
         .enable_all()

@@ -22,6 +22,8 @@ pub(crate) const BODY_BYTES_MAX: u64 = 5 << 30;
 /// The memory of a streaming transfer: one chunk each that is arriving, waiting and leaving.
 pub(crate) const STREAM_BYTES: u64 = 3 << 20;
 const READ_AHEAD: RangePolicy = RangePolicy { tail_bytes_max: 1 << 20, inner_bytes_max: 8 << 20 };
+/// Streams the 8 MiB ranges of SDKs too, which then need a fifth of the memory.
+const FRUGAL_READ_AHEAD: RangePolicy = RangePolicy { inner_bytes_max: 1 << 20, ..READ_AHEAD };
 /// Maximum lookups of an object that keeps being replaced before its first byte is read.
 pub(crate) const OPEN_ATTEMPTS: usize = 8;
 
@@ -70,10 +72,11 @@ impl Call {
         if length == 0 {
             return Ok(Some(stream::empty().boxed()));
         }
-        let at_once = READ_AHEAD.is_single_read(&range, entry.status.length);
+        let policy = if self.exchange.is_memory_scarce() { &FRUGAL_READ_AHEAD } else { &READ_AHEAD };
+        let at_once = policy.is_single_read(&range, entry.status.length);
         self.exchange.reserve(if at_once { 2 * length } else { STREAM_BYTES }).await?;
         let file = self.fs.with_read_retries().open_pinned(entry.status.clone()).map_err(to_s3)?;
-        let mut reader = Box::new(RangeReader::new(file, range, &READ_AHEAD));
+        let mut reader = Box::new(RangeReader::new(file, range, policy));
         let first = match reader.next_chunk().await.map_err(FileError::from) {
             Err(error) if matches!(error.reason(), Reason::Stale | Reason::NotFound) => return Ok(None),
             first => stream::iter(first.map_err(to_s3)?.map(Ok)),

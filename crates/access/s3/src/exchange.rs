@@ -8,12 +8,17 @@ use bytes::Bytes;
 use http::{Extensions, HeaderMap, HeaderName, HeaderValue};
 use parking_lot::Mutex;
 use s3s::{S3Error, S3Result, s3_error};
+use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
 
-/// How long a request waits for memory before it gets `SlowDown`.
-const MEMORY_WAIT: Duration = Duration::from_secs(2);
+/// A request that waits for memory gets `SlowDown` if no transfer moves for this long.
+const STALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a request waits for memory while other transfers move. Some SDKs give up after 30 s of silence.
+const MEMORY_WAIT: Duration = Duration::from_secs(25);
 /// Maximum cost of the buffered frames. Only an XML body in very small frames reaches it.
 const BUFFERED_BYTES_MAX: u64 = 17 << 20;
 /// The cost of keeping a frame, apart from its data.
@@ -24,16 +29,35 @@ const FRAME_BYTES: u64 = 64;
 pub(crate) struct Budget {
     free: Arc<Semaphore>,
     total_bytes: usize,
+    /// The number of chunks that all transfers have received or sent.
+    moved_chunks: Arc<AtomicU64>,
 }
 
 impl Budget {
     pub fn new(bytes: u64) -> Budget {
         let total_bytes = usize::try_from(bytes).unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS);
-        Budget { free: Arc::new(Semaphore::new(total_bytes)), total_bytes }
+        Budget { free: Arc::new(Semaphore::new(total_bytes)), total_bytes, moved_chunks: Arc::default() }
     }
 
     pub fn reserved_bytes(&self) -> usize {
         self.total_bytes - self.free.available_permits()
+    }
+
+    /// Waits for memory in order of arrival. Returns `None` if the transfers that hold it have stalled.
+    async fn acquire(&self, bytes: u32) -> Option<OwnedSemaphorePermit> {
+        let mut permit = pin!(self.free.clone().acquire_many_owned(bytes));
+        loop {
+            let moved = self.moved_chunks.load(Ordering::Relaxed);
+            match timeout(STALL_TIMEOUT, &mut permit).await {
+                Ok(permit) => return permit.ok(),
+                Err(_) if self.moved_chunks.load(Ordering::Relaxed) == moved => return None,
+                Err(_) => {}
+            }
+        }
+    }
+
+    fn record_progress(&self) {
+        self.moved_chunks.fetch_add(1, Ordering::Relaxed);
     }
 }
 
@@ -115,12 +139,17 @@ impl Exchange {
         self.state.lock().is_running = true;
     }
 
+    /// Returns whether more than a quarter of the budget is reserved.
+    pub fn is_memory_scarce(&self) -> bool {
+        self.budget.reserved_bytes() > self.budget.total_bytes / 4
+    }
+
     /// Raises the reservation to at least `bytes`. Errors: `SlowDown`.
     pub async fn reserve(&self, bytes: u64) -> S3Result<()> {
         let shortfall = self.state.lock().shortfall(bytes);
         if shortfall > 0 {
-            let permit = tokio::time::timeout(MEMORY_WAIT, self.budget.free.clone().acquire_many_owned(shortfall));
-            let Ok(Ok(permit)) = permit.await else { return Err(out_of_memory()) };
+            let permit = timeout(MEMORY_WAIT, self.budget.acquire(shortfall));
+            let Ok(Some(permit)) = permit.await else { return Err(out_of_memory()) };
             self.state.lock().grow(permit);
         }
         Ok(())
@@ -128,6 +157,7 @@ impl Exchange {
 
     /// Accounts for a frame of the request body until [`Exchange::take_buffered`].
     pub fn buffer(&self, frame: Bytes) -> S3Result<()> {
+        self.budget.record_progress();
         let mut state = self.state.lock();
         state.buffered_bytes += frame.len() as u64 + FRAME_BYTES;
         state.buffered.push(frame);
@@ -159,6 +189,7 @@ impl Exchange {
                 &self.data
             }
         }
+        self.budget.record_progress();
         Bytes::from_owner(Reserved { data, _exchange: self.clone() })
     }
 

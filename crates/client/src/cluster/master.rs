@@ -428,7 +428,7 @@ impl Master {
                 }
                 Err((why, ErrorKind::Unauthenticated)) => refusal = Some(why),
                 // A standby's response explains more than the silence of another master.
-                Err((_, kind)) if kind.is_transient() && failure.0.ends_with(NO_MAJORITY) => {}
+                Err((why, kind)) if kind.is_transient() && failure.0.ends_with(NO_MAJORITY) => unavailable.push(why),
                 Err((why, kind)) if kind.is_transient() => {
                     unavailable.push(why.clone());
                     failure = (why, kind);

@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 use tonic::Status;
+use types::Entropy;
 
 /// How long a connection waits for a new ticket while the old one is still valid.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
@@ -49,6 +50,14 @@ pub(crate) fn probe_login(login: &Login) -> Login {
     login.clone().through(Dialer::to_workers(login.security(), Some(Arc::new(NoTicket))))
 }
 
+/// Returns between a quarter and a half of a ticket's lifetime. The processes of a job start together, and would otherwise
+/// all replace their connections at the same moment.
+fn refresh_delay(lifetime: Duration, random: u64) -> Duration {
+    const STEPS: u32 = 1 << 16;
+    let step = u32::try_from(random % u64::from(STEPS)).expect("the remainder is below STEPS");
+    lifetime / 2 - lifetime / 4 / STEPS * step
+}
+
 struct NoTicket;
 
 #[tonic::async_trait]
@@ -68,7 +77,7 @@ impl Tickets {
         Ok(Ticket {
             sealed: response.ticket,
             generation,
-            refresh_at: requested + valid / 2,
+            refresh_at: requested + refresh_delay(valid, rpc::SystemEntropy.next_u64()),
             expires_at: requested + valid,
         })
     }
@@ -107,5 +116,21 @@ impl Prover for Tickets {
         if let Ok(mut current) = self.current.try_lock() {
             *current = None;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_that_start_together_renew_at_different_times() {
+        let mut renewals_per_second = [0; 600];
+        for client in 0..15_000_u64 {
+            let delay = refresh_delay(Duration::from_secs(600), client.wrapping_mul(0x9E37_79B9_7F4A_7C15));
+            renewals_per_second[usize::try_from(delay.as_secs()).expect("a few minutes")] += 1;
+        }
+        assert_eq!(renewals_per_second[150..=300].iter().sum::<u32>(), 15_000);
+        assert!(renewals_per_second.iter().all(|count| *count < 200));
     }
 }

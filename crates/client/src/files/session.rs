@@ -81,7 +81,8 @@ impl Session {
     /// Like [`Files::entry_with`], but also holds the returned generation until the second renewal from now. Never
     /// fails because of the session: without one, the generation is not held.
     pub async fn hold_entry(&self, path: &GfsPath, options: Lookup) -> Result<Entry> {
-        let lookup = Some(self.files.lookup_request(path, options));
+        let lookup =
+            Some(proto::admin::LookupRequest { wants_grant: true, ..self.files.lookup_request(path, options) });
         let request = HoldEntryRequest { session: self.id.to_wire(), lookup };
         match self.files.request_entry("look up", path.as_str(), request).await {
             Err(error) if error.kind() == ErrorKind::Unimplemented => self.files.entry_with(path, options).await,

@@ -4,6 +4,7 @@ use crate::status::from_wire_with_acl;
 use crate::units::signed_ms;
 use crate::{ClientConfig, FileStatus, FileSystem, Result};
 use proto::convert;
+use proto::grpc::Bits;
 use proto::grpc::file::{FileInfo, FileSystemMasterCommonPOptions, GetStatusPOptions, GetStatusPRequest};
 use std::time::Duration;
 use types::{Acl, ErrorKind, GfsPath, LoadMetadata};
@@ -37,6 +38,11 @@ impl Freshness {
         }
     }
 
+    /// Like [`Freshness::status_options`], and asks for a read grant.
+    pub(crate) fn open_options(self) -> GetStatusPOptions {
+        GetStatusPOptions { access_mode: Some(Bits::Read.into()), ..self.status_options() }
+    }
+
     pub(crate) fn load_to_wire(self) -> Option<i32> {
         Some(convert::load_metadata::to_wire(self.load))
     }
@@ -58,22 +64,27 @@ impl FileSystem {
 
     /// Like [`FileSystem::status`], with explicit freshness.
     pub async fn status_with(&self, path: &GfsPath, freshness: Freshness) -> Result<FileStatus> {
-        FileStatus::from_response("read the status of", path, self.file_info(path, freshness).await?)
+        FileStatus::from_response("read the status of", path, self.file_info(path, freshness.status_options()).await?)
     }
 
     /// Like [`FileSystem::status_with`], with the entry's ACLs. `None` uses the configured freshness.
     #[doc(hidden)]
     pub async fn status_with_acl(&self, path: &GfsPath, freshness: Option<Freshness>) -> Result<(FileStatus, Acl)> {
         let freshness = freshness.unwrap_or_else(|| Freshness::configured(self.config()));
-        from_wire_with_acl(self.file_info(path, freshness).await?.unwrap_or_default())
+        from_wire_with_acl(self.file_info(path, freshness.status_options()).await?.unwrap_or_default())
     }
 
-    async fn file_info(&self, path: &GfsPath, freshness: Freshness) -> Result<Option<FileInfo>> {
-        let request = GetStatusPRequest {
-            path: Some(path.to_string()),
-            options: Some(freshness.status_options()),
-            request_id: None,
-        };
+    /// Like [`FileSystem::status`], for a file that is read next.
+    pub(crate) async fn status_to_open(&self, path: &GfsPath) -> Result<FileStatus> {
+        let mut info = self.file_info(path, Freshness::configured(self.config()).open_options()).await?;
+        if let Some(info) = &mut info {
+            self.shared.grants.extract(info);
+        }
+        FileStatus::from_response("read the status of", path, info)
+    }
+
+    async fn file_info(&self, path: &GfsPath, options: GetStatusPOptions) -> Result<Option<FileInfo>> {
+        let request = GetStatusPRequest { path: Some(path.to_string()), options: Some(options), request_id: None };
         let response = self.shared.master.call("read the status of", path.as_str(), request).await?;
         Ok(response.file_info)
     }

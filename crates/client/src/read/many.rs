@@ -65,11 +65,11 @@ impl FileSystem {
     pub async fn statuses(&self, paths: &[GfsPath]) -> Result<HashMap<GfsPath, FileStatus>> {
         let request = GetStatusBatchPRequest {
             paths: paths.iter().map(ToString::to_string).collect(),
-            options: Some(Freshness::configured(self.config()).status_options()),
+            options: Some(Freshness::configured(self.config()).open_options()),
             request_id: None,
         };
         let subject = format!("{} files", paths.len());
-        let response = match self.shared.master.call("read the status of", &subject, request).await {
+        let mut response = match self.shared.master.call("read the status of", &subject, request).await {
             Ok(response) => response,
             // The master is too old, or the response would be too large.
             Err(error) if matches!(error.kind(), ErrorKind::Unimplemented | ErrorKind::Invalid) => {
@@ -77,6 +77,7 @@ impl FileSystem {
             }
             Err(error) => return Err(error),
         };
+        response.file_infos.iter_mut().for_each(|info| self.shared.grants.extract(info));
         let known = response.file_infos.into_iter().map(FileStatus::from_wire);
         known.map(|status| status.map(|status| (status.path.clone(), status))).collect()
     }

@@ -8,6 +8,7 @@ mod connection;
 mod core;
 mod dedicated;
 pub mod latencies;
+pub mod limit;
 pub mod load_shedder;
 mod opening;
 mod overload;
@@ -21,6 +22,7 @@ use crate::native::NativeService;
 use crate::security::Gate;
 use http::{Request, Response};
 use hyper::body::Incoming;
+use limit::RefusedConnections;
 pub(crate) use opening::{Accepted, Opened, open_local};
 pub use overload::{LoadShedService, Overload};
 pub(crate) use overload::{OverloadMonitor, is_never_shed};
@@ -43,8 +45,9 @@ pub const MAX_MESSAGE_BYTES: usize = 64 << 20;
 pub const MAX_RESPONSE_BYTES: usize = (4 << 20) - 1024;
 /// How long a stopping thread waits for its blocking tasks, such as disk IO.
 const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
-/// The length of the kernel's queue of connections that are not accepted yet.
-const BACKLOG: i32 = 1024;
+/// The length of the kernel's queue of connections that are not accepted yet. All clients connect at once after a
+/// failover. The kernel lowers it to `net.core.somaxconn`.
+const BACKLOG: i32 = 65_535;
 /// The capacity of each thread's queue of accepted connections.
 const DISPATCH_QUEUE_CAPACITY: usize = 64;
 
@@ -61,6 +64,10 @@ pub struct ServerConfig {
     pub blocking_threads: usize,
     /// Maximum concurrent connections. Further ones receive an error and are closed.
     pub max_connections: usize,
+    /// Further connections that are accepted from the server's own host.
+    pub own_host_connections: usize,
+    /// The name of `max_connections` in messages.
+    pub limit_setting: &'static str,
     /// Maximum concurrent calls per connection, including the open handshake stream.
     pub max_streams: u32,
     /// Maximum size of a request's headers.
@@ -90,6 +97,8 @@ impl Default for ServerConfig {
             threads: std::thread::available_parallelism().map_or(1, usize::from),
             blocking_threads: 32,
             max_connections: 10_000,
+            own_host_connections: 0,
+            limit_setting: "the limit",
             max_streams: 1024,
             max_header_bytes: 16 << 10,
             max_message_bytes: MAX_MESSAGE_BYTES,
@@ -110,6 +119,7 @@ pub struct Server {
     address: SocketAddr,
     config: Arc<ServerConfig>,
     native: Option<Arc<NativeService>>,
+    refused: Arc<RefusedConnections>,
     overload: Overload,
     gate: Arc<Gate>,
     stop: watch::Sender<Option<Instant>>,
@@ -154,6 +164,7 @@ struct ConnectionCounts {
     by_core: Vec<AtomicUsize>,
     /// Connections that were aborted because the drain timed out.
     aborted: AtomicUsize,
+    refused: Arc<RefusedConnections>,
 }
 
 impl ConnectionCounts {
@@ -180,7 +191,16 @@ impl Server {
         let address = listener.local_addr().map_err(|source| Error::Listen { address: requested, source })?;
         let (stop, _) = watch::channel(None);
         let (overload, gate) = Default::default();
-        Ok(Server { listener, address, config: Arc::new(config), native: None, overload, gate, stop })
+        Ok(Server {
+            listener,
+            address,
+            config: Arc::new(config),
+            native: None,
+            refused: Arc::default(),
+            overload,
+            gate,
+            stop,
+        })
     }
 
     /// Also serves `native` over the native protocol.
@@ -192,6 +212,12 @@ impl Server {
     /// Admits connections by the rules of `gate`.
     pub fn with_gate(mut self, gate: Gate) -> Server {
         self.gate = Arc::new(gate);
+        self
+    }
+
+    /// Records in `refused` when the port turns a connection away at its limit.
+    pub fn with_refusal_record(mut self, refused: Arc<RefusedConnections>) -> Server {
+        self.refused = refused;
         self
     }
 
@@ -227,6 +253,7 @@ impl Server {
         let counts = Arc::new(ConnectionCounts {
             by_core: (0..threads).map(|_| AtomicUsize::new(0)).collect(),
             aborted: AtomicUsize::new(0),
+            refused: self.refused,
         });
         let factory = Arc::new(factory);
         let (alive, ended) = mpsc::channel(1);

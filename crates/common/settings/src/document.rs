@@ -81,6 +81,8 @@ Sizes take the units B, KB, MB, GB, TB and PB, in powers of 1024. Durations take
 milliseconds, and -1 disables the feature where noted. A value may refer to another setting as `${key}`. An empty value
 selects the default, except for lists. In a key below, `{x}` is a number, `{name}` one word and `{rest}` any suffix.
 
+The default `auto` [follows the machine](sizing.md#automatic-limits). `goosefs getConf` shows its value on this one.
+
 The site file uses Java properties syntax, in UTF-8, Latin-1, or UTF-16 with a byte order mark, and any line ending.
 Blanks around a value are ignored; quotes and trailing comments are part of it.
 

@@ -48,7 +48,7 @@ mod throttle;
 pub(crate) use block::pieces_of;
 pub use block::{Lease, OpenGuard, ReadOutcome};
 pub use corruption_flag::CorruptionFlag;
-pub use disk::DISK_TIMEOUT;
+pub use disk::{DEFAULT_DISK_CALLS, DISK_TIMEOUT};
 pub use layout::Identity;
 pub use link::LinkTarget;
 pub use pack::PACKED_BYTES_MAX;
@@ -115,6 +115,7 @@ pub(crate) struct Inner {
     /// Ensures that only one other block migrates at a time.
     migration_lock: tokio::sync::Mutex<()>,
     migration_rate: Mutex<RateLimit>,
+    disk_calls_max: OnceLock<usize>,
     budget: Arc<Budget>,
     metrics: Arc<Metrics>,
     locks: Mutex<BTreeMap<DirIndex, DirectoryLock>>,

@@ -7,6 +7,7 @@
 
 pub(crate) mod dial;
 pub(crate) mod discovery;
+mod grants;
 mod handshake;
 mod learned;
 mod lookups;
@@ -23,8 +24,9 @@ mod writes;
 use crate::block_store::Identity;
 use crate::error::WorkerError;
 use dial::Dial;
+use grants::GrantVerifier;
 use handshake::Session;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use rpc::{MasterPort, Roster, WorkerToken};
 use std::future::Future;
 use std::sync::Arc;
@@ -56,6 +58,8 @@ pub struct MasterLink {
     timeout: Duration,
     dial: Arc<dyn Dial>,
     worker_identity: Arc<Mutex<Identity>>,
+    /// All links of a worker share it, and the one to the leader updates it.
+    grant_verifier: Arc<RwLock<Option<GrantVerifier>>>,
     state: tokio::sync::Mutex<State>,
 }
 
@@ -93,7 +97,16 @@ impl MasterLink {
         }
         let roster = Arc::new(Mutex::new(Roster::new(MasterPort::Workers, masters)));
         let worker_identity = Arc::new(Mutex::new(identity));
-        MasterLink { roster, slot: None, token, timeout, dial, worker_identity, state: tokio::sync::Mutex::default() }
+        MasterLink {
+            roster,
+            slot: None,
+            token,
+            timeout,
+            dial,
+            worker_identity,
+            grant_verifier: Arc::default(),
+            state: tokio::sync::Mutex::default(),
+        }
     }
 
     /// Returns this worker's identity, which changes when it joins a cluster.

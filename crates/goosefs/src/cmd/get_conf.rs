@@ -1,7 +1,7 @@
 //! `goosefs getConf`
 
 use super::CommandResult;
-use crate::settings::{Settings, Source};
+use crate::settings::{Settings, Source, roles};
 use serde_json::{Map, Value, json};
 use std::process::ExitCode;
 
@@ -21,6 +21,7 @@ pub struct Args {
 }
 
 pub fn run(args: &Args, settings: &Settings) -> CommandResult {
+    let settings = &roles::effective(settings);
     let not_applied = settings.not_applied().into_iter();
     let not_applied = not_applied.filter(|(key, _)| args.key.as_deref().is_none_or(|wanted| wanted == *key));
     for warning in settings.warnings().into_iter().chain(not_applied.map(|(_, warning)| warning)) {

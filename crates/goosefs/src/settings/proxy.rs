@@ -1,6 +1,6 @@
 //! Builds the configuration of the S3 gateway.
 
-use super::memory::MemoryLimit;
+use super::memory::budget;
 use super::{Error, Settings, network, roles};
 use rpc::security::Role;
 use s3::{BucketCreation, GatewayConfig, TlsFiles};
@@ -43,7 +43,7 @@ pub fn config(settings: &Settings) -> Result<GatewayConfig, Error> {
         cors_origins: origins(settings, "goosefs.proxy.s3.cors.origins")?,
         anonymous_origins: origins(settings, "goosefs.proxy.s3.anonymous.origins")?,
         umask: roles::umask(settings)?,
-        memory_bytes: MemoryLimit::of_process().budget(settings, MEMORY, 2),
+        memory_bytes: budget(settings, MEMORY),
         connections_max: settings
             .count("goosefs.proxy.s3.connections.max")
             .try_into()

@@ -5,6 +5,7 @@
 //! dropped when the term ends, so each must be able to start again from the replicated state.
 
 use crate::audit_log::AuditLog;
+use crate::grants::Grants;
 use futures::future::{BoxFuture, join_all};
 use master_background::active_sync::ActiveSync;
 use master_background::jobs::Jobs;
@@ -50,6 +51,7 @@ const LEADER_SERVICES: &[LeaderService] = &[
 pub struct Services {
     pub fs: FileSystem,
     pub jobs: Arc<Jobs>,
+    pub(crate) grants: Arc<Grants>,
     pub active_sync: Arc<ActiveSync>,
     pub savings: Arc<Savings>,
     pub tables: Arc<Tables>,
@@ -72,6 +74,7 @@ impl Services {
             tables: Arc::new(Tables::new(fs.clone(), jobs.clone())),
             audit_log: Arc::new(AuditLog::new(shared.config.audit_log.is_some(), shared.clock.clone())),
             disk_space: Arc::default(),
+            grants: Arc::new(Grants::new(fs.clone())),
             shared_journal: Arc::default(),
             jobs,
             fs,

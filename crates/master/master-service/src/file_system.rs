@@ -14,6 +14,7 @@ use master_shared::error::Error;
 use meta::{ActiveSyncOp, Checksum, CreateDirectory, CreateFile, Done, Op, Remove, Rename, SetAttribute};
 use prost::Message;
 use proto::convert;
+use proto::grpc::Bits;
 use proto::grpc::file::file_system_master_client_service_server::FileSystemMasterClientService;
 use proto::grpc::file::*;
 use std::collections::VecDeque;
@@ -90,9 +91,14 @@ impl FileSystemMasterClientService for Services {
         let options = request.options.unwrap_or_default();
         let path = path(request.path.as_deref())?;
         let fresh = freshness(options.load_metadata_type, options.common_options.as_ref())?;
+        let grant_time = (options.access_mode() == Bits::Read).then(|| self.grants.now_ms());
         let status = self.status(&principal, &path, fresh).await?;
         self.shared().access_tracker.record(status.spot.inode.container);
-        Ok(Response::new(GetStatusPResponse { file_info: Some(file_info_for(self.shared(), &status, reader)) }))
+        let mut info = file_info_for(self.shared(), &status, reader);
+        if let Some(began_ms) = grant_time {
+            self.grants.attach(&mut info, &status, &principal, began_ms);
+        }
+        Ok(Response::new(GetStatusPResponse { file_info: Some(info) }))
     }
 
     async fn get_status_batch(&self, request: Request<GetStatusBatchPRequest>) -> RpcResult<GetStatusBatchPResponse> {
@@ -107,9 +113,12 @@ impl FileSystemMasterClientService for Services {
         let options = request.options.unwrap_or_default();
         let fresh = freshness(options.load_metadata_type, options.common_options.as_ref())?;
         let count = request.paths.len();
+        let grant_time = (options.access_mode() == Bits::Read).then(|| self.grants.now_ms());
+        let caller = principal.clone();
         let this = self.clone();
         let lookup = move |text: String| {
-            let (this, principal) = (this.clone(), principal.clone());
+            let this = this.clone();
+            let principal = caller.clone();
             async move {
                 let status = async { this.status(&principal, &path(Some(&text))?, fresh).await };
                 (status.await, text)
@@ -122,7 +131,10 @@ impl FileSystemMasterClientService for Services {
             match status {
                 Ok(status) => {
                     self.shared().access_tracker.record(status.spot.inode.container);
-                    let info = file_info_for(self.shared(), &status, reader);
+                    let mut info = file_info_for(self.shared(), &status, reader);
+                    if let Some(began_ms) = grant_time {
+                        self.grants.attach(&mut info, &status, &principal, began_ms);
+                    }
                     bytes += info.encoded_len() + ENTRY_OVERHEAD_BYTES;
                     batch.file_infos.push(info);
                 }

@@ -5,6 +5,7 @@ use super::objects::{self, object_key};
 use super::responses::{RpcResult, done_response, entry, entry_response, entry_with, failure};
 use super::{path, require_principal};
 use crate::background::Services;
+use crate::grants::Grants;
 use futures::FutureExt;
 use master_background::jobs::Jobs;
 use master_driver::LONG_CALL;
@@ -38,11 +39,12 @@ const KEY_BYTES_MAX: usize = 64 << 10;
 pub struct Files {
     fs: FileSystem,
     jobs: Arc<Jobs>,
+    grants: Arc<Grants>,
 }
 
 impl Files {
     pub fn new(services: &Services) -> Files {
-        Files { fs: services.fs.clone(), jobs: services.jobs.clone() }
+        Files { fs: services.fs.clone(), jobs: services.jobs.clone(), grants: services.grants.clone() }
     }
 }
 
@@ -255,6 +257,7 @@ impl Files {
         let access = u8::try_from(bits).ok().and_then(Right::from_bits);
         let access = access.ok_or_else(|| Error::Invalid(format!("{bits} is not a set of rwx bits; pass 0 to 7")))?;
         let view = if self.fs.shared().has_objects() { request.view() } else { View::Entry };
+        let grant_time = request.wants_grant.then(|| self.grants.now_ms());
         // The second iteration handles an object that changed before its headers were read.
         for fresh in [freshness(request.freshness)?, Freshness::Always] {
             let lookup = match view {
@@ -272,6 +275,11 @@ impl Files {
             let is_in_table_log = stability.is_in_table_log(&status);
             let uses_kms_key = !request.kms_key_id.is_empty() && self.fs.uses_kms_key(&status, &request.kms_key_id)?;
             let mut entry = Entry { stable_for_ms, is_in_table_log, uses_kms_key, ..entry(self.fs.shared(), &status) };
+            if let Some(began_ms) = grant_time
+                && let Some(info) = &mut entry.info
+            {
+                self.grants.attach(info, &status, principal, began_ms);
+            }
             if view == View::Marker && status.spot.inode.is_directory() {
                 let marker = Box::pin(self.fs.marker_object(&status, fresh, request.headers)).await?;
                 let headers = marker.as_ref().map(|it| Headers { values: it.clone().into_iter().collect() });

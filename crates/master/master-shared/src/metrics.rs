@@ -18,6 +18,7 @@ macro_rules! metrics {
             $(#[doc = $help] pub $field: AtomicU64,)*
             /// Calls that load shedding rejected. The RPC server counts them too.
             pub refused: Arc<AtomicU64>,
+            pub refused_connections: Arc<rpc::RefusedConnections>,
             /// The time from proposing an entry on this master to its commit.
             pub commits: Timings,
             /// The latencies of calls on the client port.

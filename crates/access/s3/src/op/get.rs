@@ -17,6 +17,11 @@ use hyper::body::Frame;
 use s3s::{S3Result, dto, s3_error};
 use std::ops::Range;
 use std::slice;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How often a download tells the stale-read guard that it is still running. All requests share the guard's lock.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(super) async fn get_object(call: &Call, input: dto::GetObjectInput) -> S3Result<dto::GetObjectOutput> {
     let is_revalidation = call.header("if-none-match").is_some() || call.header("if-modified-since").is_some();
@@ -156,8 +161,12 @@ fn response_body(call: &Call, entry: Entry, content: Content) -> dto::StreamingB
     let content = content.inspect_err(|error| tracing::warn!(error = ?error.message(), "an S3 download failed"));
     let shared = call.shared.clone();
     let user = call.user.clone();
+    let mut recorded_at = Instant::now();
     let frames = content.map_ok(move |chunk| {
-        shared.guard.record_user_progress(&user, &entry.status.path);
+        if recorded_at.elapsed() >= PROGRESS_INTERVAL {
+            recorded_at = Instant::now();
+            shared.guard.record_user_progress(&user, &entry.status.path);
+        }
         sent.inc_by(chunk.len() as u64);
         Frame::data(exchange.attach(chunk))
     });

@@ -14,11 +14,13 @@
 
 mod aead;
 mod file;
+mod grant;
 mod proof;
 
 use crate::error::Error;
 use crate::security::{Security, TlsMode};
 use aead::Sealer;
+pub use grant::GrantKey;
 pub use proof::{Challenge, Proof, SessionKey, Side, Transcript};
 use ring::hkdf::{HKDF_SHA256, KeyType, Salt};
 use ring::rand::{SecureRandom, SystemRandom};

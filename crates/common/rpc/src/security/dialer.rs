@@ -202,7 +202,8 @@ fn handshake_error(address: &str, error: &io::Error) -> Error {
     let why = match error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>()) {
         None => return Error::HandshakeEnded { address: address.to_owned() },
         Some(rustls::Error::InvalidMessage(_)) => {
-            format!("{address} does not accept TLS, or is at its connection limit")
+            let settings = "goosefs.master.rpc.connections.max or goosefs.worker.rpc.connections.max";
+            format!("{address} does not accept TLS, or is at its connection limit ({settings})")
         }
         Some(rustls::Error::AlertReceived(AlertDescription::ProtocolVersion)) => {
             format!("{address} does not accept TLS; check the port, and goosefs.security.tls.mode on that server")

@@ -2,6 +2,7 @@
 
 use super::connection;
 use super::dedicated;
+use super::limit;
 use super::preface;
 use super::{Accepted, ConnectionCounts, Core};
 use crate::{liveness, native};
@@ -154,10 +155,11 @@ async fn accept(listener: std::net::TcpListener, dispatcher: Dispatcher, core: C
                 continue;
             }
         };
-        if dispatcher.is_full() {
+        let has_reserve = || dispatcher.counts.open() < dispatcher.limit + core.config.own_host_connections;
+        if dispatcher.is_full() && !(has_reserve() && limit::is_from_own_host(&stream)) {
+            dispatcher.counts.refused.record(&core.config);
             if rejections.len() < MAX_PENDING_REJECTIONS {
-                let limit = core.config.max_connections;
-                rejections.spawn(preface::reject_over_limit(stream, limit));
+                rejections.spawn(preface::reject_over_limit(stream, limit::explanation(&core.config)));
             }
             continue;
         }

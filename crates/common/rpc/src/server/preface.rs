@@ -135,16 +135,20 @@ pub(super) async fn reject_foreign(stream: Stream, protocol: ForeignProtocol, co
     send_and_close(stream, &bytes).await;
 }
 
-/// Tells an HTTP/2 client that the server is at its connection limit, and closes the connection.
-pub(super) async fn reject_over_limit(stream: TcpStream, limit: usize) {
-    let why = format!("this server has {limit} connections already; close some, or raise the limit");
+/// Tells a client that the server is at its connection limit, and closes the connection. A TLS client cannot read `why`,
+/// but a full server should not spend a handshake on it.
+pub(super) async fn reject_over_limit(stream: TcpStream, why: String) {
+    let mut stream = Stream::Plain(stream);
+    if let Ok(Ok(Preface::Native(_))) = tokio::time::timeout(LINGER, read(&mut stream, Vec::new(), false, true)).await {
+        return send_and_close(stream, &native::refusal_frame(&tonic::Status::unavailable(why))).await;
+    }
     let length = u32::try_from(8 + why.len()).expect("the message is short").to_be_bytes();
     // An empty SETTINGS, then GOAWAY for stream 0 with ENHANCE_YOUR_CALM (11).
     let mut bytes = vec![0, 0, 0, 4, 0, 0, 0, 0, 0];
     bytes.extend_from_slice(&length[1..]);
     bytes.extend_from_slice(&[7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 11]);
     bytes.extend_from_slice(why.as_bytes());
-    send_and_close(Stream::Plain(stream), &bytes).await;
+    send_and_close(stream, &bytes).await;
 }
 
 /// Sends the final `bytes` of a connection, and closes it without discarding them.

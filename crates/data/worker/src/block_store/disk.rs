@@ -2,18 +2,18 @@
 //!
 //! Queued calls hold no thread, so a hung disk does not delay IO on other disks.
 
-use super::Inner;
+use super::{BlockStore, Inner};
 use crate::error::WorkerError;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tier::ReadOnlyReason;
 use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{sleep, timeout};
 use types::DirIndex;
 
-/// Maximum number of concurrent calls to one disk.
-const CALLS_MAX: usize = 64;
+/// Maximum number of concurrent calls to one disk, unless another is set.
+pub const DEFAULT_DISK_CALLS: usize = 64;
 /// Timeout for callers that have an alternative to this disk. After it expires, the disk counts as hung until that call
 /// returns. Other calls that succeed meanwhile prove little, because the OS may serve them from memory.
 pub(super) const FAILOVER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -26,7 +26,8 @@ const SLOW_CALL: Duration = Duration::from_secs(1);
 /// Tracks the calls in progress on one disk.
 #[derive(Debug)]
 pub struct Disk {
-    permits: Arc<Semaphore>,
+    /// Created by the first call, because directories are opened before the limit is set.
+    permits: OnceLock<Arc<Semaphore>>,
     /// Number of calls that timed out and are still running.
     timed_out: watch::Sender<usize>,
     /// Whether a call has been slow since the last probe.
@@ -59,7 +60,7 @@ impl Default for Disk {
     fn default() -> Disk {
         let (timed_out, _) = watch::channel(0);
         Disk {
-            permits: Arc::new(Semaphore::new(CALLS_MAX)),
+            permits: OnceLock::new(),
             timed_out,
             had_slow_call: AtomicBool::new(false),
             probe_lock: Arc::default(),
@@ -80,14 +81,22 @@ impl Disk {
         timeout(FAILOVER_TIMEOUT, Arc::clone(&self.maintenance_lock).lock_owned()).await.ok()
     }
 
-    async fn begin_call(self: &Arc<Disk>) -> CallGuard {
-        let permit = Arc::clone(&self.permits).acquire_owned().await.expect("the semaphore is never closed");
+    async fn begin_call(self: &Arc<Disk>, calls_max: usize) -> CallGuard {
+        let permits = self.permits.get_or_init(|| Arc::new(Semaphore::new(calls_max)));
+        let permit = Arc::clone(permits).acquire_owned().await.expect("the semaphore is never closed");
         CallGuard { disk: Arc::clone(self), is_settled: Arc::default(), _permit: permit }
     }
 
     /// Counts a call as timed out, unless it has just returned.
     fn mark_timed_out(&self, is_settled: &AtomicBool) {
         self.timed_out.send_modify(|timed_out| *timed_out += usize::from(!is_settled.swap(true, Ordering::AcqRel)));
+    }
+}
+
+impl BlockStore {
+    /// Sets the number of concurrent calls per directory. Call it once, before the first read or write.
+    pub fn set_disk_calls_max(&self, calls: usize) {
+        self.inner.disk_calls_max.get_or_init(|| calls);
     }
 }
 
@@ -108,10 +117,11 @@ impl Inner {
         if can_fail_over && disk.is_hung() {
             return Err(self.report_hang(dir, time_limit));
         }
+        let calls_max = self.disk_calls_max.get().copied().unwrap_or(DEFAULT_DISK_CALLS);
         let hang_detected = async { disk.timed_out.subscribe().wait_for(|timed_out| *timed_out > 0).await.map(drop) };
         let call = tokio::select! {
             biased;
-            call = disk.begin_call() => call,
+            call = disk.begin_call(calls_max) => call,
             _ = hang_detected, if can_fail_over => return Err(self.report_hang(dir, time_limit)),
             () = sleep(DISK_TIMEOUT) => return Err(self.report_hang(dir, DISK_TIMEOUT)),
         };

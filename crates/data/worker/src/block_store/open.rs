@@ -155,6 +155,7 @@ impl BlockStore {
             planner: tokio::sync::Mutex::default(),
             demotion_lock: tokio::sync::Mutex::default(),
             migration_lock: tokio::sync::Mutex::new(()),
+            disk_calls_max: OnceLock::new(),
             migration_rate: Mutex::new(RateLimit { bytes_per_s: None }),
             budget,
             metrics,

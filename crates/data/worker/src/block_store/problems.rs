@@ -1,4 +1,4 @@
-//! Detects shortages of space and a wrong clock, which need an operator's attention, for heartbeats and metrics.
+//! Detects shortages of space or connections and a wrong clock, for heartbeats and metrics.
 
 use super::BlockStore;
 use proto::admin::{ProblemKind, ServerProblem};
@@ -28,6 +28,8 @@ impl BlockStore {
             );
             problems.push(problem(ProblemKind::Unevictable, text));
         }
+        let refusals = self.inner.metrics.refused_connections.problem();
+        problems.extend(refusals.map(|text| problem(ProblemKind::Unknown, text)));
         problems.extend(ufs::clock_problem().map(|text| problem(ProblemKind::Unknown, text)));
         problems
     }

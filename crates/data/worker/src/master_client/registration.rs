@@ -1,6 +1,7 @@
 //! Registration and heartbeat calls, and the wire form of the reports that they carry.
 
 use super::MasterLink;
+use super::grants::GrantVerifier;
 use super::handshake::parse_cluster_id;
 use crate::block_store::{DirectoryReport, Report};
 use crate::error::WorkerError;
@@ -89,8 +90,18 @@ impl MasterLink {
     }
 
     pub async fn heartbeat(&self, message: wire::HeartbeatRequest) -> Result<wire::HeartbeatResponse, WorkerError> {
-        self.call("send a heartbeat", &message, |mut client, request| async move { client.heartbeat(request).await })
-            .await
+        let call = self.call_with_session("send a heartbeat", self.timeout, |session| {
+            let request = session.request(message.clone());
+            async move {
+                let requested_at = tokio::time::Instant::now();
+                let mut response = session.client.clone().heartbeat(request).await?.into_inner();
+                if let Some(issuer) = response.grant_issuer.take() {
+                    *self.grant_verifier.write() = GrantVerifier::new(&issuer, &session.key, requested_at);
+                }
+                Ok(response)
+            }
+        });
+        call.await
     }
 
     pub async fn stop_worker(&self, message: wire::StopWorkerRequest) -> Result<wire::StopWorkerResponse, WorkerError> {

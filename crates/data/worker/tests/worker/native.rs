@@ -102,7 +102,7 @@ async fn client_detects_disk_corruption_and_a_checked_read_repairs_it() {
     assert_eq!(damaged.code(), Code::DataLoss, "{damaged}");
     assert_eq!(cluster.worker().metrics().damaged_pieces.get(), 0, "the worker did not verify the data");
     let mut connection = connect(&cluster).await;
-    let checked = ReadBlock { checked: true, ..whole };
+    let checked = ReadBlock { checked: true, ..whole.clone() };
     assert!(read(&mut connection, &checked).await.expect("fetched again") == data);
     assert_eq!(cluster.worker().metrics().damaged_pieces.get(), 1);
     assert!(read(&mut connection, &whole).await.expect("repaired") == data);

@@ -38,6 +38,7 @@ pub fn of_master(services: &Services) -> Vec<ServerProblem> {
         problems.push(problem(ProblemKind::Unknown, text.to_owned()));
     }
     // The kinds are part of the client's API, which cannot gain variants.
+    problems.extend(shared.metrics.refused_connections.problem().map(impaired));
     problems.extend(ufs::clock_problem().map(|text| problem(ProblemKind::Unknown, text)));
     problems
 }

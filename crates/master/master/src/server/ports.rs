@@ -82,7 +82,13 @@ pub(super) struct Ports {
 
 impl Ports {
     pub async fn bind(config: &MasterConfig) -> Result<Ports, Error> {
-        let rpc = bind(config.rpc_addr, server_config(config, "GooseFS master RPC"), "goosefs.master.rpc.port")?;
+        let clients = ServerConfig {
+            max_connections: config.connections_max,
+            own_host_connections: rpc::OPERATOR_CONNECTIONS,
+            limit_setting: "goosefs.master.rpc.connections.max",
+            ..server_config(config, "GooseFS master RPC")
+        };
+        let rpc = bind(config.rpc_addr, clients, "goosefs.master.rpc.port")?;
         let internal = server_config(config, "GooseFS internal RPC, for workers");
         let internal = bind(config.internal_addr, internal, "goosefs.master.internal.rpc.port")?;
         let journal = config.group.as_ref().map(|group| bind_journal(group, config)).transpose()?;
@@ -215,6 +221,7 @@ pub(super) fn serve_clients(
     server
         .with_gate(gate(&services, Admits::Clients(clients)))
         .with_native(native)
+        .with_refusal_record(shared.metrics.refused_connections.clone())
         .with_overload(Overload { late: config.late, refused: shared.metrics.refused.clone() })
         .serve(move |thread| {
             let (rules, stopping) = (rules.clone(), thread.stopping.clone());
