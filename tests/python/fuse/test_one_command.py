@@ -119,7 +119,8 @@ def test_deleting_the_cache_loses_nothing_and_caching_resumes(user, uri, bucket,
     user.cli("fs", "load", "mnt/d")
     with open(mount / "open", "wb", buffering=0) as file:
         file.write(DATA * 3)
-        shutil.rmtree(user.home / ".cache")
+        # A pass fails if the worker adds a file meanwhile.
+        eventually(lambda: subprocess.run(["rm", "-rf", user.home / ".cache"]).returncode == 0)
         file.write(DATA)
     assert bucket.get("prefix/open") == DATA * 4
     eventually(lambda: is_served_from_cache(mount / "link", proxy) and (mount.directory("cache") / "blocks").exists())
@@ -139,6 +140,7 @@ def test_deleting_the_cache_loses_nothing_and_caching_resumes(user, uri, bucket,
     eventually(lambda: not mount.directory("cache").exists(), what="the removal of the orphaned cache")
 
 
+@pytest.mark.full
 def test_files_larger_than_the_cache_are_read_and_written(user, uri, bucket):
     mount = user.mount(uri, "--cache-size", "3MB", "-o", "direct_io")
     (mount / "large").write_bytes(DATA * 5)
@@ -167,6 +169,7 @@ def test_the_same_command_recovers_after_kill_9(user, uri, bucket, proxy, start_
     assert os.listdir(mount.path) == []
 
 
+@pytest.mark.full
 def test_concurrent_commands_mount_each_directory_once(user, uri):
     with concurrent.futures.ThreadPoolExecutor() as pool:
         first, second, third = pool.map(lambda name: user.run("mount", uri, name), "aab")
@@ -183,6 +186,7 @@ def test_concurrent_commands_mount_each_directory_once(user, uri):
     eventually(lambda: all(mount.has_ended() for mount in mounts))
 
 
+@pytest.mark.full
 def test_umount_refuses_a_busy_mount_and_waits_for_the_last_upload(user, uri, bucket, proxy, start_process):
     mount = user.mount(uri)
     name = str(mount / "d/f")
@@ -202,6 +206,7 @@ def test_umount_refuses_a_busy_mount_and_waits_for_the_last_upload(user, uri, bu
     assert bucket.get("prefix/d/f") == b"late" + DATA[4:]
 
 
+@pytest.mark.full
 def test_a_foreground_mount_restarts_its_daemon_and_ends_at_sigterm(user, uri):
     command = ["goosefs", "mount", "--foreground", uri, user.home / "mnt"]
     with subprocess.Popen(command, env=user.environment, stdout=subprocess.PIPE, text=True) as process:
@@ -281,10 +286,13 @@ def test_a_profiles_rotated_key_is_reread(user):
 
 
 @pytest.mark.minio
+@pytest.mark.full
 def test_a_public_bucket_needs_no_key_even_after_a_mount_with_one(user, uri, bucket, proxy):
     resources = [f"arn:aws:s3:::{bucket.name}{suffix}" for suffix in ("", "/*")]
     rule = {"Effect": "Allow", "Principal": "*", "Action": ["s3:GetObject", "s3:ListBucket"], "Resource": resources}
-    bucket.client.put_bucket_policy(Bucket=bucket.name, Policy=json.dumps({"Statement": [rule]}))
+    bucket.client.put_bucket_policy(
+        Bucket=bucket.name, Policy=json.dumps({"Version": "2012-10-17", "Statement": [rule]})
+    )
     keys = f"s3a.accessKeyId={ACCESS_KEY}\ns3a.secretKey={SECRET_KEY}"
     user.mount(uri, "--endpoint-url", proxy.endpoint, "--secret-file", "-", stdin=keys)
     user.cli("umount", "mnt")
