@@ -79,7 +79,7 @@ PROFILES = {
     "user_assuming_lake": f"{ROLE}source_profile = work\n{USER}",
     "user_assuming_hop_assuming_lake77": f"{ROLE}source_profile = hop\nexternal_id = 77\n"
     f"[profile hop]\n{ARN}/hop\nsource_profile = default\n[default]\n{USER}",
-    "user_assuming_lake5": f"{ROLE}source_profile = p\nexternal_id = 5\n"
+    "user_assuming_lake55": f"{ROLE}source_profile = p\nexternal_id = 55\n"
     f"[profile p]\ncredential_process = echo '{PRINTED}'",
     "pod_assuming_lake": f"{ROLE}credential_source = EcsContainer",
     "jwt.lake": f"{ROLE}web_identity_token_file = HOME/jwt",
