@@ -2,7 +2,8 @@
 
 Each round has a new cluster. The baseline of a listing is one flat listing of the same keys with boto3. The `memory`
 row lists computed keys without delay. The `warm` row reads cached files for five minutes, once. The `sparse` row
-reads each file of many small directories once, after the default freshness has run out.
+reads each file of many small directories once, after the default freshness has run out. The `tree` row does
+that in random order on a mount, beside a copy whose freshness is `never`.
 """
 
 import getpass
@@ -13,6 +14,8 @@ import statistics
 import tarfile
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import Any
 
 from bench import harness
@@ -30,6 +33,7 @@ WARM_DIRECTORIES = 20
 # Reads alternate between the two namespaces in turns of this length, so that both see the same machine.
 TURN_SECONDS = 0.25
 DEFAULT_FRESHNESS_SECONDS = 60
+TREE_READERS = [1, 8]
 # The price of a LIST on S3, in GETs. A HEAD costs as much as a GET.
 LIST_PRICE = 12.5
 
@@ -150,6 +154,33 @@ def sparse(run: Run) -> Iterator[Figure]:
     yield price_figure(what, run.remote.take_traffic(), len(keys))
 
 
+def tree(run: Run) -> Iterator[Figure]:
+    keys = [f"class-{number // 5:04}/{number % 5}" for number in range(run.scaled(1500))]
+    random.Random(0).shuffle(keys)
+    cluster = run.cluster()
+    for readers in TREE_READERS:
+        for policy in ["default", "never"]:
+            bucket = Bucket(run.bucket.server)
+            bucket.put_many(dict.fromkeys(keys, bytes(1000)))
+            cluster.mount(f"{policy}{readers}", f"s3://{bucket.name}/", run.remote.endpoint, "--freshness", policy)
+            cluster.cli("fs", "distributedLoad", f"/{policy}{readers}")
+    time.sleep(DEFAULT_FRESHNESS_SECONDS + 1)
+
+    def epoch_seconds(policy: str, readers: int) -> float:
+        with Mount(cluster, f"/{policy}{readers}") as mount, ThreadPoolExecutor(readers) as pool:
+            return timed(lambda: list(pool.map(Path.read_bytes, [mount / key for key in keys])))[0]
+
+    for readers in TREE_READERS:
+        never = epoch_seconds("never", readers)
+        run.remote.take_traffic()
+        default = epoch_seconds("default", readers)
+        each = run.remote.take_traffic().total_requests / len(keys)
+        what = f"{len(keys):,} loaded files in directories of five after a minute, {readers} at a time"
+        measured = f"{default:.2f} s against {never:.2f} s: {default / never:.2f} times"
+        yield Figure(what, measured, "1.3 times that of never", default <= 1.3 * never)
+        yield Figure(f"store requests, {readers} at a time", f"{each:.3f} per file", "0.05", each <= 0.05)
+
+
 def memory(run: Run) -> Iterator[Figure]:
     """Lists computed keys without delay. The master's memory should level off while its database grows."""
     count, proxy = run.scaled(10_000_000), run.cleanup.enter_context(Proxy(run.bucket.server.port))
@@ -166,4 +197,6 @@ def memory(run: Run) -> Iterator[Figure]:
 
 
 if __name__ == "__main__":
-    harness.main({"gateway": gateway, "walk": walk, "tar": tar, "warm": warm, "sparse": sparse, "memory": memory})
+    harness.main(
+        {"gateway": gateway, "walk": walk, "tar": tar, "warm": warm, "sparse": sparse, "tree": tree, "memory": memory}
+    )

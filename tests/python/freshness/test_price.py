@@ -13,7 +13,7 @@ from fuse.mount import Mount, why_unavailable
 PRICES = {"HeadObject": 1, "ListObjects": 12.5}
 FRESHNESS_SECONDS = 1
 RENEWAL_SECONDS = 0.9 * FRESHNESS_SECONDS
-# Smaller directories are never rechecked by a listing.
+# Smaller trees are never rechecked by a listing.
 LISTED_FILES_MIN = 26
 
 
@@ -31,7 +31,7 @@ class Pattern:
 
     def allowance(self, direct_price):
         """Listings that do not pay off may use up what the first listings saved, 2% of the reads, and one listing."""
-        if max(collections.Counter(map(os.path.dirname, self.files)).values()) < LISTED_FILES_MIN:
+        if len(self.files) < LISTED_FILES_MIN:
             return 0
         saved = min(len(self.files), 8 * PRICES["ListObjects"])
         return saved + direct_price / 50 + PRICES["ListObjects"]

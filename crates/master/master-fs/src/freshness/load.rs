@@ -145,7 +145,7 @@ impl Comparison {
             root: root.spot.inode.id,
             position: key.strip_prefix(&scope.key).unwrap_or_default().to_owned(),
         };
-        (self.objects.len() >= LISTED_ENTRIES_MIN as usize)
+        (self.objects.len() >= LISTED_ENTRIES_MIN as usize && self.reconciler.fs.has_flat_listings(root.spot.mount))
             .then(|| Served::of_tree(tree_key(after), self.next.as_deref().map(tree_key)))
     }
 

@@ -16,6 +16,7 @@ use crate::FileSystem;
 use master_shared::error::Error;
 use meta::{Caller, ResolvedInode, Status};
 use std::time::Duration;
+use types::{MountId, Quirk};
 
 /// How long a call waits for pages. It leaves time for a lookup before the store counts as slow.
 const PAGE_WAIT: Duration = Duration::from_secs(1);
@@ -57,10 +58,16 @@ impl FileSystem {
         }
     }
 
+    /// Returns whether a recursive page costs one request. A file system needs one for each directory, and so does a
+    /// bucket that sorts by name.
+    pub(super) fn has_flat_listings(&self, mount: MountId) -> bool {
+        let capabilities = self.stores.get(mount).map(|store| store.capabilities());
+        capabilities.is_ok_and(|it| !it.directories && !it.quirks.contains(Quirk::UnorderedListings))
+    }
+
     /// Returns the key of a file below the highest directory that is connected to it by loaded directories.
     async fn tree_key(&self, Status { spot: file, .. }: &Status) -> Result<Option<TreeKey>, Error> {
-        // A file system needs a request for each directory anyway.
-        if file.inode.is_directory() || self.stores.get(file.mount)?.capabilities().directories {
+        if file.inode.is_directory() || !self.has_flat_listings(file.mount) {
             return Ok(None);
         }
         let resolved = self.handle.read(|read| meta::resolve(read, &Caller::system(), &file.path)).await?;
