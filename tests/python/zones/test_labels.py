@@ -6,6 +6,7 @@ from launcher import eventually
 from zones.conftest import MIB, UNPERSISTED, check, fetched_bytes, put_files, write
 
 
+@pytest.mark.full
 def test_reads_prefer_a_near_copy_and_reports_agree_with_the_links(start_region):
     region = start_region({"goosefs.master.savings.price.cross.zone": 1024})
     a, b, c = region.zones

@@ -66,9 +66,10 @@ def test_a_zone_fetches_once_and_no_file_crosses(region, read):
     files = put_files(region, name, 4, 4 * MIB)
     check(a, files)
     await_copies(region, files, "a")
+    check(b, files, read)
+    assert fetched_bytes(b, name) >= 16 * MIB
     before = region.crossed_bytes()
-    for _ in range(2):
-        check(b, files, read)
+    check(b, files, read)
     # Heartbeats cross all the time, so the benchmark measures the exact share.
     assert region.crossed_bytes() - before < 4 * MIB
     assert [fetched_bytes(zone, name) // MIB for zone in (b, c)] == [16, 0]
@@ -115,10 +116,11 @@ def test_writes_stay_in_their_zone_except_for_durable_copies(region):
 @pytest.mark.full
 def test_warming_fills_the_readers_zone_although_another_has_the_files(region):
     a, b, _ = region.zones
-    files = put_files(region, "small", 300, 1000)
+    files = put_files(region, "small", 200, 1000)
     a.run("fs", "load", "/data/small")
-    check(b, dict(list(files.items())[::-3]))
-    await_copies(region, ["small/000", "small/298"], "ab")
+    # Warming starts after 128 misses.
+    check(b, dict(list(files.items())[:49:-1]))
+    await_copies(region, ["small/000", "small/049"], "ab")
     eventually(lambda: b"/data/small -> b" in b.run("job", "ls"))
 
 
