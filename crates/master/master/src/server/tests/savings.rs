@@ -20,6 +20,7 @@ async fn fallback_reports_count_once_in_the_report_and_in_every_series() {
     for _ in 0..2 {
         master.services.savings.ledger.add_fallback(
             &shared,
+            "ann",
             Some(OperationId(1)),
             &mounts.map(|one| one.expect("not zero")),
         );
