@@ -68,11 +68,11 @@ pub(crate) const ACT_AS: &str = "act as";
 /// The prefix of `masters` in an [`Error::NoMaster`] in ZooKeeper mode.
 pub(crate) const IN_ZOOKEEPER: &str = "the addresses in ZooKeeper";
 
-/// The end of `why` in an [`Error::NoMaster`] if masters respond, but none of them leads.
+/// A part of `why` in an [`Error::NoMaster`] if masters respond, but none of them leads.
 pub(crate) const NO_MAJORITY: &str = "electing a leader needs a majority";
 
 fn no_master_remedy(masters: &str, why: &str) -> &'static str {
-    if why.ends_with(NO_MAJORITY) {
+    if why.contains(NO_MAJORITY) {
         "check that most masters run, reach each other, and were formatted with the same \
          goosefs.security.secret.key.file; their logs name the cause"
     } else if masters.starts_with(IN_ZOOKEEPER) {
