@@ -796,7 +796,7 @@ mod tests {
     fn group_settings_are_validated() {
         let run = |flags: &[(&str, &str)]| {
             let host = ("goosefs.master.hostname", "b");
-            group(&settings(&[&[host], flags].concat())).map_err(|error| error.to_string())
+            master(&settings(&[&[host], flags].concat())).map(|master| master.group).map_err(|error| error.to_string())
         };
         assert_eq!(run(&[]), Ok(None));
         assert_eq!(run(&[(GROUP, "anything:1")]), Ok(None), "a single address means a single master");
