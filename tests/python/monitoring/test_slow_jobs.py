@@ -83,6 +83,7 @@ def test_reads_that_wait_for_rechecks(start_cluster, bucket, proxy, flags):
     read_all(fs, paths, 4)
     found = diagnosis(cluster, "rechecks")
     assert " in /data/set " in found["evidence"] and advice(cluster, "bystander") == []
+    assert "--freshness 1d" in found["command"], "a pasted command must keep staleness bounded"
 
     follow(cluster, found)
     proxy.clear()

@@ -26,6 +26,8 @@ const THROTTLED_READS_MIN: u64 = 10;
 const HIT_RATIO_GAIN_MIN: f64 = 0.1;
 /// A worker that was saturated for a shorter time has only served a burst.
 const SATURATED_MS_MIN: u64 = 10_000;
+/// The recommended freshness. `never` would also stop the rechecks of gateway listings, by which some programs delete.
+const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 const DIAGNOSES_MAX: usize = 20;
 
 /// The reads of one user in one namespace.
@@ -137,7 +139,8 @@ impl Workload<'_> {
         let is_root = self.mount.path.is_root();
         let policy = if is_root { shared.config.root_freshness } else { self.mount.freshness };
         let is_consistent = self.mount.read_policy.is_some_and(ReadPolicy::is_consistent);
-        if policy == FreshnessPolicy::Never && !is_consistent {
+        let lasts_a_day = matches!(policy, FreshnessPolicy::Never | FreshnessPolicy::WithinMs(DAY_MS..));
+        if lasts_a_day && !is_consistent {
             return None;
         }
         let read_policy = if is_consistent { " --rPolicy CACHE" } else { "" };
@@ -148,14 +151,13 @@ impl Workload<'_> {
                 self.subject(|it| it.recheck_wait_us),
                 seconds(recheck_wait_us)
             ),
-            remedy:
-                "Set a freshness that is longer than the job, such as 1d. If the data changes only through GooseFS, \
-                     turn rechecks off:"
-                    .to_owned(),
+            remedy: "Set a freshness that is longer than the job. Changes that other programs make in the store, \
+                     including new files, can then stay invisible for that long:"
+                .to_owned(),
             command: if is_root {
-                "goosefs master -Dgoosefs.master.mount.table.root.freshness=never".to_owned()
+                "goosefs master -Dgoosefs.master.mount.table.root.freshness=1d".to_owned()
             } else {
-                format!("goosefs ns setPolicy{read_policy} --freshness never {}", self.namespace())
+                format!("goosefs ns setPolicy{read_policy} --freshness 1d {}", self.namespace())
             },
         })
     }
