@@ -152,6 +152,7 @@ def test_the_same_command_recovers_after_kill_9(user, uri, bucket, proxy, start_
     mount = user.mount(uri)
     user.cli("fs", "load", "mnt")
     writer = start_process(mount)
+    (mount / "log").touch()
     writer.lock(writer.create("log", APPEND, b"line"), "flock")
     writer.create("unfinished", REWRITE, DATA * 4)
     mount.kill()
@@ -167,6 +168,25 @@ def test_the_same_command_recovers_after_kill_9(user, uri, bucket, proxy, start_
     eventually(mount.has_ended)
     user.cli("umount", "mnt")
     assert os.listdir(mount.path) == []
+
+
+@pytest.mark.parametrize("flags", [[], pytest.param(["--read-only"], marks=pytest.mark.full)])
+def test_a_crash_leaves_no_empty_file_that_hides_an_object(user, uri, bucket, proxy, start_process, flags):
+    mount = user.mount(uri, "--freshness", "strict")
+    (mount / "d/empty").touch()
+    (mount / "d/link").symlink_to("f")
+    writer = start_process(mount)
+    writer.create("d/abandoned", REWRITE, b"partial")
+    writer.create("d/repeated", REWRITE, b"partial")
+    mount.kill()
+    eventually(mount.has_ended)
+    bucket.put("prefix/d/repeated", b"from another host")
+
+    proxy.clear()
+    mount = user.mount(uri, *flags)
+    assert (mount / "d/repeated").read_bytes() == b"from another host"
+    assert sorted(os.listdir(mount / "d")) == ["empty", "f", "link", "repeated"]
+    assert not proxy.requests("DeleteObject")
 
 
 @pytest.mark.full

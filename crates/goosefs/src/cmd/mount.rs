@@ -8,6 +8,7 @@ mod certificates;
 mod cluster;
 mod mount_point;
 mod private_settings;
+mod recovery;
 mod state;
 mod store;
 

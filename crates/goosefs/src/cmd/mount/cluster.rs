@@ -3,7 +3,7 @@
 use super::mount_point::MountPoint;
 use super::state::{self, State};
 use super::store::Store;
-use super::{Args, cache, certificates, daemon_arguments, private_settings};
+use super::{Args, cache, certificates, daemon_arguments, private_settings, recovery};
 use crate::cmd::cert::directory::Properties;
 use crate::cmd::fuse::{background, mount as fuse_mount};
 use crate::cmd::role::{self, DRAIN_TIMEOUT};
@@ -107,6 +107,7 @@ impl PrivateCluster {
         let site = self.tls_settings.clone();
         let settings = private_settings::for_clients(self.flags.clone(), site, &self.state, &self.store, address)?;
         let fs = Context::new(settings.clone()).connect().await?;
+        Box::pin(recovery::run(&self.state, &self.store, &fs)).await;
         // With a live worker, a change of the namespace would wait for two heartbeats.
         Box::pin(self.store.attach(&fs)).await?;
 
@@ -142,7 +143,10 @@ impl PrivateCluster {
             print!("{summary}");
             drop(mount_point);
         };
-        fuse_mount::supervise(&config, launch, self.log.as_ref(), announce).await
+        recovery::mark_dirty(&self.state)?;
+        let code = fuse_mount::supervise(&config, launch, self.log.as_ref(), announce).await?;
+        recovery::mark_clean(&self.state);
+        Ok(code)
     }
 
     fn daemon_environment(&self) -> Vec<(OsString, OsString)> {
