@@ -67,6 +67,24 @@ def test_a_mount_makes_one_call_per_file(warm, flags):
     assert calls.total() <= len(FILES) + 10, calls
 
 
+def test_grants_work_with_tls(start_secured, bucket, proxy):
+    bucket.put("f", b"content")
+    cluster = start_secured()
+    cluster.mount("data", f"s3://{bucket.name}/", proxy.endpoint)
+    cluster.cli("fs", "chmod", "-R", "755", "/data")
+    cluster.cli("fs", "distributedLoad", "/data")
+    eventually(lambda: "100%" in cluster.cli("fs", "ls", "/data"))
+    before = cluster.scrape(cluster.ports["worker_web"], "goosefs_worker_resolves_total")
+    from goosefs_io import GooseFileSystem
+
+    settings = {
+        "goosefs.security.tls.ca.file": str(cluster.authority / "ca.pem"),
+        "goosefs.security.token.file": str(cluster.token("bob")),
+    }
+    assert GooseFileSystem(cluster.address, settings).cat_file("/data/f") == b"content"
+    assert before and cluster.scrape(cluster.ports["worker_web"], "goosefs_worker_resolves_total") == before
+
+
 def test_a_lookup_grants_nothing_without_read_permission(warm):
     cluster = warm()
     cluster.cli("fs", "chmod", "600", "/data/f0")

@@ -22,8 +22,12 @@ pub(crate) const BODY_BYTES_MAX: u64 = 5 << 30;
 /// The memory of a streaming transfer: one chunk each that is arriving, waiting and leaving.
 pub(crate) const STREAM_BYTES: u64 = 3 << 20;
 const READ_AHEAD: RangePolicy = RangePolicy { tail_bytes_max: 1 << 20, inner_bytes_max: 8 << 20 };
-/// Streams the 8 MiB ranges of SDKs too, which then need a fifth of the memory.
+/// The policy while memory is scarce. It streams the 8 MiB ranges of SDKs too, which then need a fifth of the memory.
 const FRUGAL_READ_AHEAD: RangePolicy = RangePolicy { inner_bytes_max: 1 << 20, ..READ_AHEAD };
+/// While memory is scarce, a cached range of an SDK is sent in reads of this size. 1 GiB then serves about 800 ranges.
+const SLICE_BYTES: u64 = 256 << 10;
+/// The memory of such a range: one slice each that is leaving and waiting, and two for the next read.
+const SLICED_BYTES: u64 = 4 * SLICE_BYTES;
 /// Maximum lookups of an object that keeps being replaced before its first byte is read.
 pub(crate) const OPEN_ATTEMPTS: usize = 8;
 
@@ -72,22 +76,27 @@ impl Call {
         if length == 0 {
             return Ok(Some(stream::empty().boxed()));
         }
-        let policy = if self.exchange.is_memory_scarce() { &FRUGAL_READ_AHEAD } else { &READ_AHEAD };
-        let at_once = policy.is_single_read(&range, entry.status.length);
-        self.exchange.reserve(if at_once { 2 * length } else { STREAM_BYTES }).await?;
         let file = self.fs.with_read_retries().open_pinned(entry.status.clone()).map_err(to_s3)?;
-        let mut reader = Box::new(RangeReader::new(file, range, policy));
-        let first = match reader.next_chunk().await.map_err(FileError::from) {
+        let is_scarce = self.exchange.is_memory_scarce();
+        let policy = if is_scarce { &FRUGAL_READ_AHEAD } else { &READ_AHEAD };
+        let at_once = policy.is_single_read(&range, entry.status.length);
+        let is_sliced =
+            is_scarce && !at_once && length <= READ_AHEAD.inner_bytes_max && entry.status.cached_percent == 100;
+        let mut chunks = if is_sliced {
+            self.exchange.reserve(SLICED_BYTES).await?;
+            slices(file, range)
+        } else {
+            self.exchange.reserve(if at_once { 2 * length } else { STREAM_BYTES }).await?;
+            chunks_of(RangeReader::new(file, range, policy))
+        };
+        let first = match chunks.try_next().await.map_err(FileError::from) {
             Err(error) if matches!(error.reason(), Reason::Stale | Reason::NotFound) => return Ok(None),
             first => stream::iter(first.map_err(to_s3)?.map(Ok)),
         };
         if at_once {
             return Ok(Some(first.boxed()));
         }
-        let rest = stream::try_unfold(reader, |mut reader| async move {
-            Ok(reader.next_chunk().await.map_err(to_s3)?.map(|chunk| (chunk, reader)))
-        });
-        Ok(Some(first.chain(rest).boxed()))
+        Ok(Some(first.chain(chunks.map_err(to_s3)).boxed()))
     }
 
     /// Follows the commit of an object. `rights` is the result of [`Call::close_target`].
@@ -126,6 +135,25 @@ impl Call {
         let draft = begun.map_err(|error| write_error(self, error))?;
         Ok(Sink { rights: attributes.rights, ..Sink::new(draft, attributes.tags) })
     }
+}
+
+fn chunks_of(reader: RangeReader) -> BoxStream<'static, client::Result<Bytes>> {
+    let next =
+        |mut reader: Box<RangeReader>| async move { Ok(reader.next_chunk().await?.map(|chunk| (chunk, reader))) };
+    stream::try_unfold(Box::new(reader), next).boxed()
+}
+
+/// Reads `range` with one positioned read of [`SLICE_BYTES`] at a time.
+fn slices(file: client::Reader, range: Range<u64>) -> BoxStream<'static, client::Result<Bytes>> {
+    let end = range.end;
+    let next = move |(file, offset): (Box<client::Reader>, u64)| async move {
+        if offset >= end {
+            return Ok(None);
+        }
+        let slice = file.read_at(offset, SLICE_BYTES.min(end - offset)).await?;
+        Ok(Some((slice, (file, offset + SLICE_BYTES))))
+    };
+    stream::try_unfold((Box::new(file), range.start), next).boxed()
 }
 
 /// A new generation of an object or part. Dropping it leaves the old one intact.
