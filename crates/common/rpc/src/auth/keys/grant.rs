@@ -101,7 +101,9 @@ mod tests {
         ] {
             assert_eq!(key.verify(&signed, &other, &users), None);
         }
-        assert_eq!(key.verify(&signed, &alice, &UserTable { version: 1, ..UserTable::default() }), None);
+        let mut changed_users = UserTable::default();
+        changed_users.version = 1;
+        assert_eq!(key.verify(&signed, &alice, &changed_users), None);
         assert_eq!(GrantKey::random().verify(&signed, &alice, &users), None);
         for index in 0..signed.len() {
             let mut changed = signed.clone();
