@@ -85,7 +85,12 @@ def worker_without_a_route_to_the_store(fleet):
         with mock.patch.dict(fleet.environment, HTTP_PROXY=route.endpoint):
             fleet.start_worker(1)
         numbers = itertools.count()
-        eventually(lambda: not fleet.write(f"/data/routed-{next(numbers)}", 1000, "THROUGH"), SECONDS, "a failure")
+
+        def write_meets_the_worker():
+            assert fleet.write(f"/data/routed-{next(numbers)}", 1000, "THROUGH"), "the other worker takes over"
+            return route.requests()
+
+        eventually(write_meets_the_worker, SECONDS, "a refused request")
         yield "cut off from the under store of /data"
     fleet.processes.pop("worker1").close()
     fleet.start_worker(1)
