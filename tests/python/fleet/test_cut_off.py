@@ -36,8 +36,13 @@ def test_others_take_over_from_a_cut_off_worker_until_it_recovers(start_fleet, s
             fleet.start_workers(2)
         only_copies = write_files(fleet.client(), "/only", WriteType.MustCache)
         eventually(lambda: upload() and route.requests(), SECONDS, "an upload through the third worker")
-        with route.hold() if is_silent else route.refuse(**OUTAGE):
-            eventually(lambda: not upload(), SECONDS, "the upload that meets the fault")
+        with route.hold() if is_silent else route.refuse(**OUTAGE) as fault:
+
+            def meets_the_fault():
+                assert upload(), "the command repeats the upload through another worker"
+                return fault.requests
+
+            eventually(meets_the_fault, SECONDS, "the upload that meets the fault")
             eventually(lambda: f"{fleet.workers[2][0]}: it is cut off" in doctor(fleet), SECONDS, "the verdict")
             assert fleet.attempt("fsadmin", "doctor", "servers").returncode != 0
             assert all(upload() for _ in range(12))

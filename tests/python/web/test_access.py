@@ -93,6 +93,7 @@ def test_no_page_shows_a_secret(start_cluster, bucket):
         "/": "<h1>Overview</h1>",
         "/workers": "<h1>Workers</h1>",
         "/masters": "<h1>Masters</h1>",
+        "/activity": "<h1>Activity</h1>",
         "/files": '<h1 class="path">',
         "/files?path=/data": "payroll.csv",
         "/namespaces": "<h1>Namespaces</h1>",
