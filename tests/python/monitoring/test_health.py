@@ -26,6 +26,13 @@ def fleet(tmp_path_factory, moto_server):
 def prometheus_api(tmp_path_factory, fleet):
     directory = tmp_path_factory.mktemp("prometheus")
     with prometheus(directory, fleet.web_ports(), fleet.master_ports(), shortened(RULES)) as api:
+
+        def has_scraped_every_server():
+            targets = (api("targets") or {}).get("activeTargets")
+            return targets and all(target["health"] == "up" for target in targets)
+
+        # An alert on a counter needs a sample from before the fault.
+        eventually(has_scraped_every_server, SECONDS, "the first scrapes")
         yield api
 
 
