@@ -117,7 +117,9 @@ pub(crate) fn spec(request: &SubmitJobRequest) -> Result<JobSpec, Error> {
     let copy = || path(Some(&request.target)).map(|target| CopyWork { target, overwrite: request.force });
     let work = match request.kind() {
         JobKind::Load => {
-            let zones: BTreeSet<&str> = request.target.split_terminator(',').collect();
+            // A path names no zone. Programs may send one with every kind of job, and a load ignores it.
+            let names = if request.target.starts_with('/') { "" } else { request.target.as_str() };
+            let zones: BTreeSet<&str> = names.split_terminator(',').collect();
             JobWork::load(request.replicas.unwrap_or(1), zones.into_iter().map(str::to_owned).collect())
         }
         JobKind::Free => JobWork::Free { forced: request.force },
