@@ -73,7 +73,7 @@ pub struct Node {
     /// The term and role for which `election_timeout` was drawn.
     election_timeout_for: (u64, StateRole),
     lease: Lease,
-    /// The time of the last message from each member.
+    /// When each member last showed that it receives our messages.
     last_contact: BTreeMap<MemberId, Monotonic>,
     pipeline: Pipeline,
     durable_term: Term,
@@ -301,7 +301,10 @@ impl Node {
         self.validate_message(&message)?;
         let from = MemberId(message.from);
         if self.config.members.member(from).is_some() {
-            self.last_contact.insert(from, self.now);
+            // A member that can send but not receive asks for votes all the time.
+            if !matches!(message.get_msg_type(), MessageType::MsgRequestVote | MessageType::MsgRequestPreVote) {
+                self.last_contact.insert(from, self.now);
+            }
             self.record_health(&message);
         }
         if message.term >= self.raft.raft.term {

@@ -53,7 +53,7 @@ pub struct Follower {
     pub id: MemberId,
     /// The last index at which the member's log is known to match the leader's.
     pub acknowledged: LogIndex,
-    /// Whether the leader received a message from the member within the last election timeout.
+    /// Whether the member has responded to the leader within the last election timeout.
     pub active: bool,
     pub voter: bool,
     /// Whether the member is waiting for a snapshot or fetching one.

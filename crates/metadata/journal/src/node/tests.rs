@@ -385,6 +385,15 @@ fn leader_with_log(last: u64, bytes: usize) -> Harness {
     harness
 }
 
+#[test]
+fn a_member_that_only_asks_for_votes_is_not_active() {
+    let mut harness = leader_of_three();
+    assert!(harness.node.followers()[0].active);
+    let request = from_member_two(MessageType::MsgRequestPreVote, 3, b"");
+    harness.node.step(at(900), &request).expect("the message is valid");
+    assert!(!harness.node.followers()[0].active);
+}
+
 /// Without the filter, raft-rs would probe from entry 101 again, find it purged, and stop replicating to member 2.
 #[test]
 fn delayed_rejection_does_not_stall_replication() {
