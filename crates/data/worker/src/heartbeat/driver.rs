@@ -322,7 +322,7 @@ impl Driver {
             }
             Action::MakeEvictable(container) => {
                 // The cached metadata still says that the file is not in the under store.
-                components.resolver.forget(container);
+                components.resolver.expire(container);
                 self.set_class(container, Class::Evictable);
             }
             Action::Pin(container) => self.set_class(container, Class::Pinned),

@@ -175,13 +175,20 @@ struct ReadPermission {
     users_version: u64,
 }
 
+#[derive(Clone)]
+struct CachedFile {
+    file: Arc<ResolvedFile>,
+    /// The next read asks the master, and uses `file` only if none responds.
+    is_expired: bool,
+}
+
 /// Resolves files at the master and caches the results.
 pub struct Resolver {
     link: Arc<MasterLink>,
     batcher: Arc<ResolveBatcher>,
     clock: Arc<dyn Clock>,
     metrics: Arc<Metrics>,
-    files: Sharded<Recent<ContainerId, Arc<ResolvedFile>>>,
+    files: Sharded<Recent<ContainerId, CachedFile>>,
     /// The time at which each granted permission expires.
     permissions: Sharded<Recent<ReadPermission, Monotonic>>,
     /// The appends that have taken over blocks on this worker, by their base.
@@ -226,7 +233,7 @@ impl Resolver {
         let permission = self.permission(caller, container)?;
         let expiry = self.permissions.lock(container.0).get(&permission);
         let cached = self.files.lock(container.0).get(&container).filter(|_| expiry.is_some());
-        if let (Some(expiry), Some(file)) = (expiry, &cached)
+        if let (Some(expiry), Some(CachedFile { file, is_expired: false })) = (expiry, &cached)
             && self.clock.monotonic() < expiry
         {
             return Ok(Arc::clone(file));
@@ -241,7 +248,8 @@ impl Resolver {
             }
             Ok(Err(_)) | Err(_) => {
                 self.permissions.lock(container.0).insert(permission, self.clock.monotonic() + GRACE_PERIOD);
-                Ok(cached)
+                self.set_expired(container, false);
+                Ok(cached.file)
             }
         }
     }
@@ -254,7 +262,7 @@ impl Resolver {
         let permission = ReadPermission { users_version: users.version, ..self.permission(caller, container).ok()? };
         let grant = self.link.grant_verifier.read().as_ref()?.verify(signed, caller, &users)?;
         let file = ResolvedFile::from_wire(grant.file).ok().filter(|file| file.container == container)?;
-        self.files.lock(container.0).insert(container, Arc::new(file));
+        self.files.lock(container.0).insert(container, CachedFile { file: Arc::new(file), is_expired: false });
         self.permissions.lock(container.0).insert(permission, now + grant.remaining);
         Some(())
     }
@@ -372,6 +380,18 @@ impl Resolver {
         content.get(range).map(|part| content.slice_ref(part))
     }
 
+    /// Makes the next read renew a container's metadata. Its cached blocks stay readable without a master.
+    pub fn expire(&self, container: ContainerId) {
+        self.set_expired(container, true);
+    }
+
+    fn set_expired(&self, container: ContainerId, is_expired: bool) {
+        let mut files = self.files.lock(container.0);
+        if let Some(cached) = files.get(&container) {
+            files.insert(container, CachedFile { is_expired, ..cached });
+        }
+    }
+
     /// Removes a container's metadata from the cache.
     pub fn forget(&self, container: ContainerId) {
         self.files.lock(container.0).remove(&container);
@@ -430,7 +450,7 @@ impl Resolver {
         // An incomplete file is not cached, because its metadata changes when it is closed. A permission's lifetime
         // counts from the request.
         if file.complete {
-            self.files.lock(container.0).insert(container, Arc::clone(&file));
+            self.files.lock(container.0).insert(container, CachedFile { file: Arc::clone(&file), is_expired: false });
             if access == Access::Read {
                 self.permissions.lock(container.0).insert(permission, requested_at + lifetime);
             }

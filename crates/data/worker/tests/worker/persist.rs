@@ -72,6 +72,20 @@ async fn file_is_uploaded_after_a_grant_and_becomes_evictable() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_file_that_was_read_before_its_upload_stays_readable_without_a_master() {
+    let mut cluster = Cluster::start().await;
+    let data = pattern(1, BLOCK);
+    write(&cluster, 1, &data).await;
+    let client = cluster.client().await;
+    client.read(block(1, 0), 0, BLOCK).await.expect("the block is cached");
+    send_commands(&cluster, HeartbeatResponse { evictable: vec![1], ..Default::default() });
+    eventually_async(TIMEOUT, || async { cluster.master.reported(block(1, 0)).is_some_and(|it| !it.unpersisted) })
+        .await;
+    let _stopped = cluster.listening.take().expect("it listens").kill().await;
+    assert!(client.read(block(1, 0), 0, BLOCK).await.expect("the metadata is kept") == data);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_is_stored_without_a_grant() {
     let cluster = Cluster::start().await;
     let data = pattern(1, BLOCK);
