@@ -66,5 +66,5 @@ pub use size::{PACKED_BYTES_MAX, signed_size, size};
 pub use text::Text;
 pub use time::{AgeMs, Monotonic, UnixMs};
 pub use timings::{Histogram, Timings};
-pub use usage::{Usage, UsageMeter};
+pub use usage::{Usage, UsageMeter, describe_removal};
 pub use user_table::{FormerMembers, UserTable};

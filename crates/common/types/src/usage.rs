@@ -4,6 +4,17 @@ use serde::{Deserialize, Serialize};
 use std::ops::{AddAssign, Sub};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+/// Describes blocks that have left a cache. `reason` is the label in the worker's metrics.
+pub fn describe_removal(blocks: u64, reason: &str) -> String {
+    let cause = match reason {
+        "room" => "evicted for space",
+        "watermark" => "evicted at the watermark",
+        "share" => "evicted over the cache share",
+        other => other,
+    };
+    format!("{blocks} {cause}")
+}
+
 macro_rules! usage {
     ($($field:ident $help:literal;)*) => {
         /// The usage of one namespace over some time. It is stored in the metastore: do not add or reorder fields

@@ -142,7 +142,7 @@ fn namespace_table(out: &mut String, namespaces: &[NamespaceUse]) {
         );
         put(out, format_args!("<td>{}, {} requests", signed_size(namespace.spared_bytes), namespace.spared_requests));
         let removals: Vec<String> =
-            namespace.left.iter().map(|removed| format!("{} {}", removed.blocks, removed.reason)).collect();
+            namespace.left.iter().map(|removed| types::describe_removal(removed.blocks, &removed.reason)).collect();
         put(out, format_args!("<td>{}", removals.join(", ")));
     }
     put(out, format_args!("</table>"));
@@ -205,7 +205,7 @@ mod tests {
             ..NamespaceUse::default()
         };
         let page = page(&metrics, &[directory], &[namespace], None);
-        for part in ["8.00MB (25%)", "/lake", "3 (75%)", "-16.00MB, 0 requests", "2 room"] {
+        for part in ["8.00MB (25%)", "/lake", "3 (75%)", "-16.00MB, 0 requests", "2 evicted for space"] {
             assert!(page.contains(part), "{part} is in {page}");
         }
         for part in ["32.00MB of 64.00MB", "/a&lt;b", "it failed &amp; fails", "2.86MB (75%)", "is not registered"] {

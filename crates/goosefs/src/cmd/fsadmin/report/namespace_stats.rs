@@ -46,7 +46,7 @@ pub fn format_text(reports: &Reports) -> String {
     let mut total = NamespaceUse { path: "all".to_owned(), ..NamespaceUse::default() };
     per_namespace.iter().for_each(|stats| add(&mut total, stats));
     rows.extend(std::iter::once(&total).chain(&per_namespace).map(|stats| {
-        let removed: Vec<String> = stats.left.iter().map(describe_removal).collect();
+        let removed: Vec<String> = stats.left.iter().map(|it| types::describe_removal(it.blocks, &it.reason)).collect();
         vec![
             stats.path.clone(),
             size(stats.held_bytes),
@@ -87,16 +87,6 @@ fn describe_saving(bytes: i64, requests: i64) -> String {
         (true, false) => format!("{count} requests ({amount} extra)"),
         (true, true) => format!("none ({amount} and {count} requests extra)"),
     }
-}
-
-fn describe_removal(removed: &client::LeftBlocks) -> String {
-    let cause = match removed.reason.as_str() {
-        "room" => "evicted for space",
-        "watermark" => "evicted at the watermark",
-        "share" => "evicted over the cache share",
-        other => other,
-    };
-    format!("{} {cause}", removed.blocks)
 }
 
 pub fn to_json(namespace: &NamespaceUse) -> Value {
