@@ -382,7 +382,7 @@ def test_an_ordinary_user_shares_a_host_without_a_cluster():
         mkdir -m 1777 /run/cache /run/bound
         as_nobody mkdir -p ~/store/d
         as_nobody goosefs mount file://$HOME/store "$M" --cache-dir /run/cache
-        HOME=/run/root goosefs mount file://$HOME/store /run/second --cache-dir /run/cache -o allow_other
+        HOME=/run/other goosefs mount file://$HOME/store /run/second --cache-dir /run/cache -o allow_other
         as_nobody sh -ec 'echo mine >"$M/d/f"; test -O "$M/d/f"'
         grep mine ~/store/d/f
         as_nobody goosefs fs load "$M/d"
@@ -390,7 +390,7 @@ def test_an_ordinary_user_shares_a_host_without_a_cluster():
         chmod 755 /run/second
         as_nobody grep mine /run/second/d/f
         refuses TLS as_nobody goosefs fs free /run/second
-        refuses 'Permission denied' as_nobody ls /run/root/.goosefs/mounts/file-*
+        refuses 'Permission denied' as_nobody ls /run/other/.goosefs/mounts/file-*
         mount --bind /run/second/d /run/bound
         goosefs fs du /run/bound/f | grep ' /file/d/f$'
         as_nobody goosefs umount "$M"
