@@ -19,6 +19,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use types::{FileId, PersistenceState};
+use ufs::PrefetchKind;
 
 /// Smaller files are mostly read by the time that the pattern is evident.
 const FILE_BYTES_MIN: u64 = 64 << 20;
@@ -76,7 +77,7 @@ impl DenseDetector {
         }
         let mut coverage = state.coverage.lock();
         coverage.record(read, &mut self.visits);
-        if coverage.is_dense(&self.visits, file_bytes) {
+        if coverage.is_dense(&self.visits, file_bytes) && PrefetchKind::Dense.is_enabled() {
             task.get_or_init(|| JoinSet::from_iter([prefetch::run(Arc::clone(state))]));
         }
         state.coverage_changed.notify_one();

@@ -17,6 +17,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use types::{BlockId, GfsPath};
+use ufs::PrefetchKind;
 
 /// Maximum batches of hints in progress. Further ones are dropped.
 const BATCHES_MAX: usize = 32;
@@ -39,7 +40,9 @@ impl FileSystem {
     /// Records an open, and prefetches the following files in the background if it continues a sequence.
     #[doc(hidden)]
     pub fn record_open(&self, opened: &FileStatus) {
-        self.send_hints(&opened.path, self.shared.hints.files.open(&self.seen_from_zone(opened)));
+        if PrefetchKind::NextFiles.is_enabled() {
+            self.send_hints(&opened.path, self.shared.hints.files.open(&self.seen_from_zone(opened)));
+        }
     }
 
     /// Asks workers to load blocks, given with their lengths, for the reader of `opened`. Best effort.

@@ -1,6 +1,7 @@
 //! Decides when and how far to read ahead. It does no IO.
 
 use std::ops::Range;
+use ufs::PrefetchKind;
 
 /// The parameters of a [`super::RangeReader`]: the longest ranges that take one positioned read instead of a stream.
 #[derive(Clone, Copy, Debug)]
@@ -41,7 +42,7 @@ impl StreamPolicy {
             0 => self.first_run_bytes,
             _ => self.run_bytes,
         };
-        earlier_bytes >= needed_bytes && request.end < file_bytes
+        earlier_bytes >= needed_bytes && request.end < file_bytes && PrefetchKind::Stream.is_enabled()
     }
 
     /// Returns the memory of a stream: the queue, and five chunks for the window and for those being read and sent.
@@ -68,6 +69,9 @@ impl ChunkPolicy {
     /// round trip to the under store.
     pub(super) fn ahead_bytes(&self, run: &mut Run, request: &Range<u64>, is_cold: bool) -> u64 {
         let earlier_bytes = run.record(request, 0);
+        if !PrefetchKind::Chunks.is_enabled() {
+            return 0;
+        }
         let is_scan = run.span.start == 0 || run.read_bytes > self.small_read_bytes;
         if is_cold && is_scan { self.window_bytes } else { earlier_bytes.min(self.window_bytes) }
     }

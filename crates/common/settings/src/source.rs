@@ -219,8 +219,8 @@ const SPECIAL_VARIABLES: &[(&str, &str)] = &[
     ("USER_LOCAL_WRITE_UFS_CLIENT_ENABLED", "goosefs.user.local.write.ufs.client.enabled"),
 ];
 
-/// Variables that control the search for the site file and are not settings themselves.
-const OTHER_VARIABLES: &[&str] = &["GOOSEFS_CONF_DIR", "GOOSEFS_CONFIG_FILE"];
+/// Variables that control the search for the site file or a benchmark, and are not settings themselves.
+const OTHER_VARIABLES: &[&str] = &["GOOSEFS_CONF_DIR", "GOOSEFS_CONFIG_FILE", "GOOSEFS_BENCH_PREFETCH_OFF"];
 
 enum Variable {
     Key(String),

@@ -21,6 +21,7 @@ mod name_order;
 mod object;
 mod open;
 mod percent;
+mod prefetch_kind;
 mod property;
 mod range_checksums;
 mod rates;
@@ -57,6 +58,8 @@ pub use object::{
     new_object_class,
 };
 pub use open::open;
+#[doc(hidden)]
+pub use prefetch_kind::PrefetchKind;
 pub use property::{
     Property, PropertyUse, allows_warming, classify_property, is_secret, known_properties, property_prefixes,
 };

@@ -19,6 +19,7 @@ use std::ops::Range;
 use std::slice;
 use std::time::Duration;
 use tokio::time::Instant;
+use ufs::PrefetchKind;
 
 /// How often a download tells the stale-read guard that it is still running. All requests share the guard's lock.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
@@ -29,7 +30,7 @@ pub(super) async fn get_object(call: &Call, input: dto::GetObjectInput) -> S3Res
     for _ in 0..OPEN_ATTEMPTS {
         let (entry, early) = if reads_start {
             (call.object_to_read(&input.bucket, &input.key).await?, None)
-        } else if is_revalidation {
+        } else if is_revalidation || !PrefetchKind::EarlyRead.is_enabled() {
             (call.object(&input.bucket, &input.key).await?, None)
         } else {
             early_read::look_up(call, &input).await?

@@ -6,6 +6,7 @@
 
 use crate::read::{Generation, plan};
 use types::PersistenceState;
+use ufs::PrefetchKind;
 
 /// Bytes read sequentially before the first hint.
 const START_BYTES: u64 = 8 << 20;
@@ -28,7 +29,7 @@ impl BlockRun {
     fn advance(&mut self, position: u64) -> Option<(u64, u64)> {
         let run_bytes = position - self.run_start;
         let end = position + run_bytes.min(AHEAD_BYTES_MAX);
-        if run_bytes < START_BYTES {
+        if run_bytes < START_BYTES || !PrefetchKind::NextBlocks.is_enabled() {
             return None;
         }
         let start = self.hinted_to.max(position);

@@ -12,6 +12,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use tier::PIECE_BYTES;
 use types::BlockId;
+use ufs::PrefetchKind;
 
 /// Consecutive blocks read from one of several workers before it expects the next block too.
 const RUN_BLOCKS: u32 = 2;
@@ -33,7 +34,8 @@ pub(super) struct PrefetchState {
 
 impl Default for PrefetchState {
     fn default() -> PrefetchState {
-        PrefetchState { window: None, is_resumed: false, is_unreported: false, min_fetch_pieces: MISS_PIECES }
+        let min_fetch_pieces = if PrefetchKind::Widening.is_enabled() { MISS_PIECES } else { 1 };
+        PrefetchState { window: None, is_resumed: false, is_unreported: false, min_fetch_pieces }
     }
 }
 
@@ -176,7 +178,8 @@ impl BlockRead {
         // Without a version, separate requests could return bytes of different objects.
         let Some(version) = &file.fingerprint else { return Ok(()) };
         let is_small = file.length <= RANGE_BYTES.min(file.block_bytes);
-        if self.prefetch.window.is_some() || is_small || !reads.fetcher.windows().is_enabled() {
+        let is_enabled = reads.fetcher.windows().is_enabled() && PrefetchKind::Window.is_enabled();
+        if self.prefetch.window.is_some() || is_small || !is_enabled {
             return Ok(());
         }
         // The store's checksum of an object can only be verified if the object arrives in one response.

@@ -17,6 +17,7 @@ use meta::{Caller, ResolvedInode, Status};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use types::{InodeId, Monotonic};
+use ufs::PrefetchKind;
 
 /// Maximum number of trees tracked at once.
 const MAX_WALKS: usize = 10_000;
@@ -58,7 +59,7 @@ impl Walks {
         if walk.last_directory.replace(directory) != Some(directory) {
             walk.listings = walk.listings.saturating_add(1);
         }
-        walk.listings > walk.threshold
+        walk.listings > walk.threshold && PrefetchKind::ListAhead.is_enabled()
     }
 
     fn is_listing_ahead(&self, root: InodeId) -> bool {

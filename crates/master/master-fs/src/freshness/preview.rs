@@ -17,7 +17,7 @@ use meta::{Caller, Headers, Resolved, Status};
 use std::time::Duration;
 use tokio::time::timeout;
 use types::{GfsPath, Principal, RateKind, Right, UnixMs};
-use ufs::{Key, Preview};
+use ufs::{Key, PrefetchKind, Preview};
 
 /// The largest object that a preview fetches.
 const CONTENT_BYTES_MAX: u64 = 128 << 10;
@@ -54,7 +54,8 @@ impl FileSystem {
         request: PreviewRequest<'_>,
         mut lookup: BoxFuture<'_, Result<Status, Error>>,
     ) -> Result<Previewed, Error> {
-        if request.fresh == Freshness::Never || !(request.wants_headers || request.wants_content) {
+        let is_wanted = request.wants_headers || request.wants_content;
+        if request.fresh == Freshness::Never || !is_wanted || !PrefetchKind::Preview.is_enabled() {
             return Ok(Previewed { status: lookup.await?, headers: None });
         }
         // A lookup that needs no store request ends in its first poll.

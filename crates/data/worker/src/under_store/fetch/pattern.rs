@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 use tier::PIECE_BYTES;
+use ufs::PrefetchKind;
 
 /// Number of recent reads outside confirmed runs that are kept. A run is detected across this many unrelated reads.
 const RECENT_READS_MAX: usize = 32;
@@ -111,11 +112,11 @@ impl Pattern {
     /// `grant(wanted_bytes, earned_bytes)` returns how many of the wanted bytes may be prefetched. See
     /// [`EARNED_SHARE`].
     pub fn record_read(&mut self, read: &Range<u64>, file: FileLayout, grant: impl Fn(u64, u64) -> u64) -> Prediction {
-        let max_pieces = file.isolated_pieces(read);
+        let max_pieces = if PrefetchKind::Widening.is_enabled() { file.isolated_pieces(read) } else { 1 };
         let read = &self.join_parts(read, file);
         // Repeated reads of a few columns must not add up to a densely read region.
         self.recent.retain(|other| other != read);
-        let run = self.take_run(read, file);
+        let run = if PrefetchKind::Runs.is_enabled() { self.take_run(read, file) } else { None };
         let min_fetch_pieces = if run.is_none() { self.adapt_fetch_size(read).min(max_pieces) } else { 0 };
         // A read that starts a run is also kept, because it can belong to a second one: record headers and record
         // bodies form separate runs.
