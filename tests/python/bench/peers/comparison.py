@@ -10,7 +10,7 @@ from bench import network
 from bench.harness import Run
 from bench.peers.results import OURS, Entry, Result, alternate
 from bench.peers.rows import Row
-from bench.peers.system import Client, System
+from bench.peers.system import LARGE_CACHE, CacheConfig, Client, System
 
 T = TypeVar("T")
 
@@ -75,11 +75,11 @@ def isolate_network(cleanup: contextlib.ExitStack) -> None:
         print(f"  the peers share the host's network: a namespace needs root and ip ({error})", file=sys.stderr)
 
 
-def start_system(system: type[System], run: Run) -> System:
+def start_system(system: type[System], run: Run, cache: CacheConfig = LARGE_CACHE) -> System:
     """Stops the servers of a system that fails to start, so that they do not slow the others."""
     cleanup = run.cleanup.enter_context(contextlib.ExitStack())
     try:
-        instance = system(run.branch(cleanup))
+        instance = system(run.branch(cleanup), cache)
         instance.start()
     except Exception:
         cleanup.close()

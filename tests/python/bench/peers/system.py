@@ -7,7 +7,7 @@ import enum
 import functools
 import os
 import uuid
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import ClassVar
 
@@ -18,8 +18,19 @@ from bench.peers.warm_up import Budget, Compilers
 from s3.gateway import Endpoint
 from stores.s3 import ACCESS_KEY, SECRET_KEY
 
-CACHE_GIB = 4
 WARM_UP_SECONDS_PER_ROW = float(os.environ.get("GOOSEFS_BENCH_WARM_UP_SECONDS") or 15)
+
+
+@dataclasses.dataclass(frozen=True)
+class CacheConfig:
+    """`policy` is one of the system's `policies`, or None for its default."""
+
+    size_bytes: int
+    policy: str | None = None
+
+
+# It holds all the data of the timed rows.
+LARGE_CACHE = CacheConfig(4 << 30)
 
 
 class Work(enum.Enum):
@@ -88,9 +99,16 @@ class System(abc.ABC):
     caveats: ClassVar[Mapping[Work, str]]
     # The least time for which a calibrated workload runs before it is measured.
     warm_up_seconds: ClassVar[float] = 0.3
+    # The eviction policies to compare, with the default first. A system without a cache has none.
+    policies: ClassVar[Sequence[str]] = ()
+    # Whether the system serves objects that others have put in the bucket.
+    serves_objects: ClassVar[bool] = True
 
-    def __init__(self, run: Run) -> None:
+    def __init__(self, run: Run, cache: CacheConfig = LARGE_CACHE) -> None:
+        if cache.policy and cache.policy not in self.policies:
+            raise ValueError(f"{self.name} has no policy {cache.policy}; choose from {', '.join(self.policies)}")
         self.run = run
+        self.cache = cache
         self.servers: list[int] = []
         self.warm_up_budget = Budget(WARM_UP_SECONDS_PER_ROW / run.shrink)
         self._data_sets: dict[tuple[int, int], str] = {}
@@ -128,6 +146,25 @@ class System(abc.ABC):
     def await_upload(self, path: str) -> None:  # noqa: B027 - most systems need nothing
         """Waits until a file is in the store, if a write-through can return earlier."""
 
+    def mount_point(self) -> Path:
+        """Returns the directory in which the origin is mounted."""
+        mount = self.client(Work.FUSE_READ).mount
+        assert mount
+        return mount
+
+    def cache_directory(self) -> Path:
+        """Returns the directory of the cache that serves `mount_point`."""
+        return self.run.directory / "mount-cache"
+
+    def load(self, path: str) -> None:
+        """Caches the files of the directory `path`. A system without a command for that reads them."""
+        for file in sorted((self.mount_point() / path.removeprefix("/")).iterdir()):
+            read_and_drop_pages(file)
+
+    def reset_cache(self) -> bool:
+        """Empties the cache and its policy's history. Returns False if that needs a new instance."""
+        return False
+
     def seed(self, files: int, length: int) -> str:
         """Returns a new directory whose files are in the origin and not in the cache."""
         path = new_path()
@@ -151,6 +188,14 @@ class System(abc.ABC):
 
     def mount_client(self, path: Path, servers: list[int]) -> Client:
         return Client(self, self.driver(path), servers, mount=path)
+
+
+def read_and_drop_pages(path: Path) -> bytes:
+    """Reads a file of a mount, and keeps the kernel's page cache from serving the next read."""
+    with open(path, "rb") as file:
+        data = file.read()
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+    return data
 
 
 def new_path() -> str:

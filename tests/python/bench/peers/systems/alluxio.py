@@ -4,6 +4,7 @@ import contextlib
 import dataclasses
 import functools
 import getpass
+import os
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -12,9 +13,9 @@ import extras
 from bench import daemon
 from bench.driver import Driver, pattern_file
 from bench.harness import Run
-from bench.peers.system import CACHE_GIB, Client, System, Work, new_path
+from bench.peers.system import LARGE_CACHE, CacheConfig, Client, System, Work, new_path
 from bench.peers.warm_up import KEEP_COMPILER_THREADS, Compilers
-from conftest import free_ports
+from conftest import eventually, free_ports
 from s3.gateway import Endpoint
 from stores import jvm
 from stores.s3 import ACCESS_KEY, REGION, SECRET_KEY, clean_environment
@@ -37,7 +38,6 @@ SETTINGS = {
     "master.worker.connect.wait.time": "0",
     "worker.tieredstore.level0.alias": "SSD",
     "worker.tieredstore.level0.dirs.mediumtype": "SSD",
-    "worker.tieredstore.level0.dirs.quota": f"{CACHE_GIB}GB",
     "user.file.master.client.pool.size.max": "64",
     "user.block.master.client.pool.size.max": "64",
     "user.file.writetype.default": "MUST_CACHE",
@@ -48,6 +48,10 @@ SETTINGS = {
     "fuse.jnifuse.libfuse.version": "3",
     **{f"{role}.hostname": "127.0.0.1" for role in ("master", "worker", "user", "job.master")},
     **{f"{role}.bind.host": "127.0.0.1" for role in ("master", "master.web", "worker", "worker.web", "proxy.web")},
+}
+POLICIES: dict[str, dict[str, str]] = {
+    "LRU": {},
+    "LRFU": {"worker.block.annotator.class": "alluxio.worker.block.annotator.LRFUAnnotator"},
 }
 UNVERIFIED = "does not checksum cached data"
 
@@ -60,10 +64,13 @@ class Alluxio(System):
         | {Work.CACHE_WRITE: "does not sync cache writes"}
     )
     warm_up_seconds = 3
+    policies = tuple(POLICIES)
 
-    def __init__(self, run: Run) -> None:
-        super().__init__(run)
+    def __init__(self, run: Run, cache: CacheConfig = LARGE_CACHE) -> None:
+        super().__init__(run, cache)
         self._ports = dict(zip(SERVICES, free_ports(len(SERVICES)), strict=True))
+        # Every JVM gets these when it starts. The keys lack the prefix `alluxio.`.
+        self.settings = SETTINGS | POLICIES[cache.policy or self.policies[0]]
 
     @classmethod
     def install(cls) -> None:
@@ -99,6 +106,24 @@ class Alluxio(System):
         # Maven Central has no shaded client of this version, and the plain one fails with Spark's libraries.
         assert self._fuse.mount
         return self._fuse.mount.as_uri(), {}
+
+    def mount_point(self) -> Path:
+        # This client mounts the store. The others would also warm the JVMs.
+        self.client(Work.START)
+        assert self._fuse.mount
+        return self._fuse.mount
+
+    def cache_directory(self) -> Path:
+        return self.run.directory / "cache"
+
+    def reset_cache(self) -> bool:
+        def is_empty() -> bool:
+            self._unwarmed.run("free", "/")
+            return not any(files for _, _, files in os.walk(self.cache_directory()))
+
+        # Its policies remember nothing about evicted blocks.
+        eventually(is_empty, 60, "Alluxio to free its blocks")
+        return True
 
     @functools.cached_property
     def _unwarmed(self) -> Client:
@@ -153,10 +178,11 @@ class Alluxio(System):
     def _java(self, *arguments: str) -> list[str]:
         home = self.run.directory
         settings = {
-            **SETTINGS,
+            **self.settings,
             **{f"{service}.port": port for service, port in self._ports.items()},
             "home": home,
-            "worker.tieredstore.level0.dirs.path": home / "cache",
+            "worker.tieredstore.level0.dirs.path": self.cache_directory(),
+            "worker.tieredstore.level0.dirs.quota": self.cache.size_bytes,
             "underfs.s3.endpoint": self.run.remote.endpoint,
         }
         options = [f"-Dalluxio.{key}={value}" for key, value in settings.items()]

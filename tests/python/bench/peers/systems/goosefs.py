@@ -7,7 +7,7 @@ import getpass
 from collections.abc import Iterator
 
 from bench import daemon
-from bench.peers.system import CACHE_GIB, Client, System, Work
+from bench.peers.system import Client, System, Work
 from fuse.mount import Mount
 from s3.gateway import Endpoint, proxy_process
 from spark.connectors import MASTERS, accelerated
@@ -18,6 +18,7 @@ MOUNT_SECONDS = 4 * 3600
 class GooseFs(System):
     name = "GooseFS"
     caveats = dict.fromkeys(Work, "")
+    policies = ("adaptive",)
 
     @classmethod
     def install(cls) -> None:
@@ -27,7 +28,8 @@ class GooseFs(System):
         self._socket = self.run.directory / "socket"
         self._cluster = self.run.cluster(
             {
-                "goosefs.worker.tieredstore.level0.dirs.quota": f"{CACHE_GIB}GB",
+                "goosefs.worker.tieredstore.level0.dirs.quota": self.cache.size_bytes,
+                "goosefs.worker.tieredstore.level0.dirs.path": self.cache_directory(),
                 "goosefs.worker.data.server.domain.socket.address": self._socket,
             }
         )
@@ -50,6 +52,9 @@ class GooseFs(System):
     def hadoop(self) -> tuple[str, dict[str, str]]:
         settings = accelerated(self._cluster.address)
         return f"gfs://{self._cluster.address}/data", {key: settings[key] for key in (MASTERS, "fs.gfs.impl")}
+
+    def load(self, path: str) -> None:
+        self._cluster.cli("fs", "load", f"/data{path}")
 
     @functools.cached_property
     def _local(self) -> Client:

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from bench import daemon
 from bench.harness import Run
-from bench.peers.system import CACHE_GIB, Client, System, Work, new_path
+from bench.peers.system import LARGE_CACHE, CacheConfig, Client, System, Work, new_path
 from conftest import free_ports
 from stores.s3 import ACCESS_KEY, REGION, SECRET_KEY, clean_environment
 
@@ -34,6 +34,9 @@ class JuiceFs(System):
         Work.CACHE_WRITE: "does not sync cache writes",
         Work.DIRECTORY_RENAME: "moves no object",
     }
+    # The third policy, `none`, ignores --cache-size and fills the disk.
+    policies = ("2-random", "lru")
+    serves_objects = False
 
     @classmethod
     def install(cls) -> None:
@@ -65,6 +68,9 @@ class JuiceFs(System):
             with open(name, "rb") as file:
                 os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
+    def load(self, path: str) -> None:
+        self._command("warmup", self._path / path.removeprefix("/"))
+
     @functools.cached_property
     def _write_back(self) -> Client:
         path = self.run.directory / "write-back"
@@ -78,11 +84,17 @@ class JuiceFs(System):
         store = ["--storage=minio", f"--bucket={self.run.remote.endpoint}/{self.run.bucket.name}"]
         store += [f"--access-key={ACCESS_KEY}", f"--secret-key={SECRET_KEY}"]
         self._command("format", *store, "--trash-days=0", metadata, volume)
+        return [self._mount_volume(metadata, path, self.cache, *flags)]
+
+    def _mount_volume(self, metadata: str, path: Path, cache: CacheConfig, *flags: str) -> int:
+        """Mounts the volume whose database has the URL `metadata`, and returns the daemon's process id."""
         command = [daemon.program(PROGRAM), "--no-agent", "mount", "--no-usage-report", "--no-syslog", *flags]
-        command += [f"--cache-dir={path}-cache", f"--cache-size={CACHE_GIB}G", "--free-space-ratio=0.01"]
+        command += [f"--cache-dir={path}-cache", f"--cache-size={cache.size_bytes}B", "--free-space-ratio=0.01"]
+        if cache.policy:
+            command.append(f"--cache-eviction={cache.policy}")
         command += ["--cache-large-write", "--backup-meta=0", "--metrics=127.0.0.1:0", metadata, str(path)]
         # With this variable, the process serves the mount itself instead of supervising a child.
-        return [daemon.mount(self.run, command, path, {"JFS_SUPERVISOR": str(os.getpid()), "MINIO_REGION": REGION})]
+        return daemon.mount(self.run, command, path, {"JFS_SUPERVISOR": str(os.getpid()), "MINIO_REGION": REGION})
 
     def _command(self, *arguments: str | Path) -> None:
         environment = clean_environment() | {"MINIO_REGION": REGION}
@@ -97,8 +109,8 @@ class JuiceFsOnRedis(JuiceFs):
     name = "JuiceFS-Redis"
     caveats = {work: "" if caveat == UNSYNCED else caveat for work, caveat in JuiceFs.caveats.items()}
 
-    def __init__(self, run: Run) -> None:
-        super().__init__(run)
+    def __init__(self, run: Run, cache: CacheConfig = LARGE_CACHE) -> None:
+        super().__init__(run, cache)
         [self._port] = free_ports(1)
         self._databases = itertools.count()
 

@@ -4,7 +4,7 @@ import functools
 
 from bench import daemon
 from bench.harness import Run
-from bench.peers.system import Client, System, Work
+from bench.peers.system import LARGE_CACHE, CacheConfig, Client, System, Work
 from s3.gateway import Endpoint
 from spark.connectors import connector_settings
 from stores.s3 import ACCESS_KEY, SECRET_KEY, Bucket, Server
@@ -15,9 +15,10 @@ class Minio(System):
     caveats = dict.fromkeys(
         [Work.START, Work.CREATE_DELETE, Work.LOOKUP, Work.TCP_READ, Work.S3_READ, Work.CACHE_WRITE, Work.QUERY], ""
     )
+    serves_objects = False
 
-    def __init__(self, run: Run) -> None:
-        super().__init__(run)
+    def __init__(self, run: Run, cache: CacheConfig = LARGE_CACHE) -> None:
+        super().__init__(run, cache)
         self._server = Server("minio", run.directory)
 
     @classmethod

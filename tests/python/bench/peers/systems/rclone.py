@@ -3,16 +3,16 @@
 import contextlib
 import functools
 import http.client
+from pathlib import Path
 
 from bench import daemon, rclone
-from bench.peers.system import CACHE_GIB, Client, System, Work
+from bench.peers.system import LARGE_CACHE, Client, System, Work
 from conftest import eventually, free_ports
 from s3.gateway import Endpoint
 from stores.s3 import ACCESS_KEY, SECRET_KEY
 
 # The defaults transfer up to 200 MiB with one stream, and move eight objects at a time.
 FLAGS = [
-    f"--vfs-cache-max-size={CACHE_GIB}G",
     "--vfs-read-chunk-streams=16",
     "--vfs-read-chunk-size=4M",
     "--s3-upload-concurrency=16",
@@ -43,6 +43,7 @@ class Rclone(System):
         Work.CACHE_WRITE: "does not sync cache writes",
         Work.DIRECTORY_RENAME: "",
     }
+    policies = ("LRU",)
 
     @classmethod
     def install(cls) -> None:
@@ -54,7 +55,7 @@ class Rclone(System):
         # The request that makes a process list the bucket again, by its remote control port.
         self._refresh_targets = {control_port: "/vfs/refresh"}
         # The delay keeps uploads out of the cache writes.
-        flags = [*FLAGS, "--vfs-write-back=1h", *_remote_control(control_port)]
+        flags = [*self._flags(), "--vfs-write-back=1h", *_remote_control(control_port)]
         self.servers = [rclone.mount(self.run, self._path, *flags)]
 
     def client(self, work: Work) -> Client:
@@ -79,6 +80,16 @@ class Rclone(System):
     def await_upload(self, path: str) -> None:
         eventually(lambda: self.run.bucket.keys(path.removeprefix("/")), 120, f"rclone to upload {path}")
 
+    def cache_directory(self) -> Path:
+        return super().cache_directory() / "vfs"
+
+    def _flags(self) -> list[str]:
+        flags = [*FLAGS, f"--vfs-cache-max-size={self.cache.size_bytes}B"]
+        if self.cache.size_bytes < LARGE_CACHE.size_bytes:
+            # By default it evicts once a minute, so a small cache would hold many times its quota.
+            flags.append("--vfs-cache-poll-interval=100ms")
+        return flags
+
     @functools.cached_property
     def _mount(self) -> Client:
         return self.mount_client(self._path, self.servers)
@@ -86,12 +97,12 @@ class Rclone(System):
     @functools.cached_property
     def _uploading(self) -> Client:
         path = self.run.directory / "uploading"
-        return self.mount_client(path, [rclone.mount(self.run, path, *FLAGS, "--vfs-write-back=0")])
+        return self.mount_client(path, [rclone.mount(self.run, path, *self._flags(), "--vfs-write-back=0")])
 
     @functools.cached_property
     def _s3(self) -> Client:
         port, control_port = free_ports(2)
-        server = rclone.serve_s3(self.run, port, *FLAGS, *_remote_control(control_port))
+        server = rclone.serve_s3(self.run, port, *self._flags(), *_remote_control(control_port))
         self._refresh_targets[control_port] = f"/vfs/refresh?dir={self.run.bucket.name}"
         driver = self.s3_driver(self.run.bucket.name, Endpoint(port, ACCESS_KEY, SECRET_KEY))
         return Client(self, driver, [server])
