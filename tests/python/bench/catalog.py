@@ -19,7 +19,7 @@ class Part:
 
 
 PARTS = {
-    "peers": Part("Alluxio, JuiceFS, MinIO and rclone beside GooseFS; 20 minutes", needs=["peers", "hadoop"]),
+    "peers": Part("Alluxio, JuiceFS, MinIO and rclone beside GooseFS; 26 minutes", needs=["peers", "hadoop"]),
     "models": Part("Cold loads of a model file, against a parallel download"),
     "checkpoints": Part("Checkpoints on a mount, against a direct upload", needs=["hadoop"]),
     "changes": Part("Store requests and time of small writes, renames and deletes; 2 minutes"),
@@ -27,6 +27,7 @@ PARTS = {
     "python": Part("The Python package beside other clients and a local disk", needs=["python"]),
     "columns": Part("Store bytes and time for cold Parquet columns; 1 minute", needs=["python"]),
     "reads": Part("Random cold reads, under-store fallback, and memory under slow readers; 1 minute"),
+    "prefetch": Part("The gain of each kind of prefetch on its own workload; 3 minutes", needs=["hadoop"]),
     "hot": Part("Many readers of one file on bandwidth-limited workers; needs root"),
     "zones": Part("Warm bytes that cross three zones, with and without a cache in each; needs root, 1 minute"),
     "small-files": Part("Disk space, inodes, memory and restart time of a worker with many small files"),
@@ -66,7 +67,7 @@ PARTS = {
     "rebuild": Part("Time and bytes to rebuild an empty master", rust_rows=["rebuild"], is_default=False),
 }
 
-# Names from earlier releases, and the selection that measures the same subject.
+# Groups of rows and names from earlier releases, with the selection that each stands for.
 ALIASES = {
     "audit-log": "security:audit-log",
     "cold": "peers:cold-small,cold-large",
@@ -77,6 +78,7 @@ ALIASES = {
     "own-reads": "peers:random-4k-tcp,small-tcp,sequential-tcp,random-4k-local,small-local,sequential-local",
     "own-writes": "peers:write-through,cache-write",
     "past": "reads:fallback",
+    "peers-full": "peers:full-epochs-25,full-epochs-50,full-epochs-80,full-epochs-fresh,full-hot-set,full-loaded",
     "pieces": "reads:random",
     "remote:read": "peers:cold-large",
     "remote:write": "peers:write-through",

@@ -66,6 +66,15 @@ def store_table(run: Run, workload: Workload) -> Any:
     return pyarrow.concat_tables([table.select(workload.columns)] * len(keys))
 
 
+def time_scan(filesystem: Any, root: str, expected: Any) -> float:
+    """Returns the seconds to read the columns of `expected` from the stored table."""
+    seconds, found = timed(
+        lambda: pyarrow.parquet.read_table(f"{root}/table", columns=expected.column_names, filesystem=filesystem)
+    )
+    assert found == expected, "wrong rows"
+    return seconds
+
+
 def median(samples: list[Sample]) -> Sample:
     seconds = statistics.median(sample.seconds for sample in samples)
     return Sample(seconds, statistics.median(sample.store_bytes for sample in samples))
@@ -76,10 +85,7 @@ def measure(run: Run, workload: Workload) -> Iterator[Figure]:
 
     def scan(own: Run, filesystem: Any, root: str) -> Sample:
         own.remote.take_traffic()
-        seconds, found = timed(
-            lambda: pyarrow.parquet.read_table(f"{root}/table", columns=workload.columns, filesystem=filesystem)
-        )
-        assert found == expected, "wrong rows"
+        seconds = time_scan(filesystem, root, expected)
         return Sample(seconds, own.remote.take_traffic().down_bytes)
 
     def cold_scan(open_filesystem: Callable[[Cluster], Any], root: str) -> Sample:

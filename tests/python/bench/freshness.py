@@ -81,14 +81,26 @@ def gateway(run: Run) -> Iterator[Figure]:
     yield ratio_figure(f"cold recursive listing of {partitions} partitions, by the gateway", pairs, requests, 1.5)
 
 
+def put_classes(run: Run, directories: int) -> int:
+    """Stores a tree of small directories, and returns the number of its files."""
+    objects = {f"t/class-{number:03}/{file}": b"x" for number in range(directories) for file in range(5)}
+    run.bucket.put_many(objects)
+    return len(objects)
+
+
+def time_walk(mount: Mount, expected_files: int) -> float:
+    seconds, count = timed(lambda: sum(len(files) for _, _, files in os.walk(mount / "t")))
+    assert count == expected_files
+    return seconds
+
+
 def walk(run: Run) -> Iterator[Figure]:
     directories, pairs = run.scaled(400), []
-    run.bucket.put_many({f"t/class-{number:03}/{file}": b"x" for number in range(directories) for file in range(5)})
+    count = put_classes(run, directories)
     for _ in range(run.rounds):
         with Mount(run.cluster()) as mount:
             run.remote.take_traffic()
-            seconds, count = timed(lambda: sum(len(files) for _, _, files in os.walk(mount / "t")))
-        assert count == 5 * directories
+            seconds = time_walk(mount, count)
         requests = run.remote.take_traffic().total_requests
         pairs.append((seconds, direct_seconds(run, "t/", count)))
     yield ratio_figure(f"os.walk of {directories} cold directories on a mount", pairs, requests, 4)

@@ -183,15 +183,20 @@ def first_epoch(run: Run) -> Iterator[Figure]:
     yield Figure(what, f"{took:.1f} s, {took / direct:.2f}× direct", "≤ 0.4×", took <= 0.4 * direct)
 
 
-def tar(run: Run) -> Iterator[Figure]:
-    files = samples(run.scaled(500), 16 << 10, per_directory=100)
-    run.bucket.put_many(files)
-    path = mount(run, run.cluster(CACHE)).path
+def time_tar(run: Run, cluster: Cluster, files: Mapping[str, bytes]) -> float:
+    """Returns the seconds to archive a new mount, which must hold exactly `files`."""
+    path = mount(run, cluster).path
     archive = run.directory / "files.tar"
     took = harness.timed(lambda: subprocess.run(["tar", "-cf", archive, "-C", path, "."], check=True))[0]
     with tarfile.open(archive) as packed:
         assert {entry.name[2:]: file.read() for entry in packed if (file := packed.extractfile(entry))} == files
-    each = took / len(files) * 1000
+    return took
+
+
+def tar(run: Run) -> Iterator[Figure]:
+    files = samples(run.scaled(500), 16 << 10, per_directory=100)
+    run.bucket.put_many(files)
+    each = time_tar(run, run.cluster(CACHE), files) / len(files) * 1000
     yield Figure(f"tar -c of {len(files)} cold files", f"{each:.1f} ms per file", "≤ 4 ms", each <= 4)
 
 

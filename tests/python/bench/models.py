@@ -27,8 +27,18 @@ def checksums(model: bytes | mmap.mmap) -> list[int]:
     return [zlib.crc32(model[start : start + TENSOR_BYTES]) for start in range(0, len(model), TENSOR_BYTES)]
 
 
+def put_model(run: Run, tensors: int) -> bytes:
+    model = b"".join(random.Random(number).randbytes(TENSOR_BYTES) for number in range(run.scaled(tensors)))
+    run.bucket.put("model", model)
+    return model
+
+
 def load_mapped(run: Run, seed: int) -> tuple[float, list[int]]:
-    mount = run.cleanup.enter_context(Mount(run.cluster(CACHE)))
+    return read_mapped(run, run.cluster(CACHE), seed)
+
+
+def read_mapped(run: Run, cluster: Cluster, seed: int) -> tuple[float, list[int]]:
+    mount = run.cleanup.enter_context(Mount(cluster))
 
     def touch_tensors() -> mmap.mmap:
         with open(mount / "model", "rb") as file:
@@ -61,7 +71,11 @@ def load_official_warm(run: Run, _: int) -> tuple[float, list[int]]:
 
 
 def load_streamed(run: Run, _: int) -> tuple[float, list[int]]:
-    client = run.cluster(CACHE).client()
+    return read_streamed(run.cluster(CACHE))
+
+
+def read_streamed(cluster: Cluster) -> tuple[float, list[int]]:
+    client = cluster.client()
 
     def read_tensors() -> list[int]:
         with contextlib.closing(client.open_file("/data/model")) as file:
@@ -84,8 +98,7 @@ def download(run: Run, _: int) -> tuple[float, list[int]]:
 
 
 def against_download(run: Run, what: str, load: Loader, load_warm: Loader | None = None) -> Iterator[Figure]:
-    model = b"".join(random.Random(number).randbytes(TENSOR_BYTES) for number in range(run.scaled(TENSORS)))
-    run.bucket.put("model", model)
+    model = put_model(run, TENSORS)
     expected = checksums(model)
 
     def measure(loader: Loader, number: int) -> tuple[float, int]:

@@ -201,20 +201,25 @@ def cold_and_direct(run: Run, measure: Callable[[Endpoint, str], float]) -> list
     return medians(run, lambda: measure(gateway, "data"), lambda: measure(store, run.bucket.name))
 
 
+def time_gets(endpoint: Endpoint, bucket: str, objects: dict[str, bytes]) -> float:
+    """Returns the seconds to get and verify the objects, one at a time."""
+    client = endpoint.client()
+
+    def read_all() -> None:
+        for key, data in objects.items():
+            assert client.get_object(Bucket=bucket, Key=key)["Body"].read() == data
+
+    return harness.timed(read_all)[0]
+
+
 def cold(run: Run) -> Iterator[Figure]:
     data = BLOCK[:4096]
 
     def measure(endpoint: Endpoint, bucket: str) -> float:
-        client = endpoint.client()
         directory = uuid.uuid4().hex
-        keys = [f"{directory}/{number}" for number in range(run.scaled(100))]
-        run.bucket.put_many(dict.fromkeys(keys, data))
-
-        def read_all() -> None:
-            for key in keys:
-                assert client.get_object(Bucket=bucket, Key=key)["Body"].read() == data
-
-        return 1000 * harness.timed(read_all)[0] / len(keys)
+        objects = {f"{directory}/{number}": data for number in range(run.scaled(100))}
+        run.bucket.put_many(objects)
+        return 1000 * time_gets(endpoint, bucket, objects) / len(objects)
 
     ours, direct = cold_and_direct(run, measure)
     measured = f"{ours:.1f} ms, {ours / direct:.2f}× a direct GET's {direct:.1f} ms"

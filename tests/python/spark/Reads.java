@@ -38,6 +38,16 @@ public final class Reads {
     return checksum.getValue();
   }
 
+  /** Reads the rest of a stream in 64 KiB calls, and returns its CRC-32. */
+  public static long scanCrc32(FSDataInputStream stream) throws IOException {
+    byte[] buffer = new byte[64 << 10];
+    CRC32 checksum = new CRC32();
+    for (int count = stream.read(buffer); count >= 0; count = stream.read(buffer)) {
+      checksum.update(buffer, 0, count);
+    }
+    return checksum.getValue();
+  }
+
   /** Reads a stream to its end in 1 MiB calls, closes it, and returns its length. */
   public static long drain(FSDataInputStream stream) throws IOException {
     try (stream) {

@@ -17,6 +17,8 @@ import botocore.credentials
 from conftest import free_ports
 from launcher import ServerProcess
 
+# Lists the kinds of prefetch that the started programs must not use.
+PREFETCH_OFF = "GOOSEFS_BENCH_PREFETCH_OFF"
 ACCESS_KEY = "test-access-key"
 SECRET_KEY = "test-secret-key"
 REGION = "us-east-1"
@@ -30,6 +32,8 @@ def clean_environment():
         if not name.startswith(("GOOSEFS_", "AWS_", "AZURE_", "MINIO_", "GOOGLE_", "ALIBABA_", "OSS_"))
         and not name.lower().endswith("_proxy")
     }
+    if PREFETCH_OFF in os.environ:
+        inherited[PREFETCH_OFF] = os.environ[PREFETCH_OFF]
     return inherited | {
         "AWS_EC2_METADATA_DISABLED": "true",
         "ALIBABA_CLOUD_ECS_METADATA_DISABLED": "true",
