@@ -1,6 +1,7 @@
 """Each operation costs at most as many requests on Azure as on S3."""
 
 import os
+import time
 
 import pytest
 
@@ -21,6 +22,12 @@ def operations(cluster, s3, mount):
         with open(mount / name, "ab") as file:
             file.write(b"line")
 
+    def upload_in_parts():
+        upload = Upload(s3, "parts").put(1, bytes(8 * MIB)).put(2, b"x")
+        # Within a second of its start, the completion would reuse the first lookup of the key.
+        time.sleep(1)
+        upload.complete()
+
     return {
         "stat": lambda: cluster.cli("fs", "stat", "/data/stat"),
         "stat of a missing name": lambda: os.path.exists(mount / "missing"),
@@ -31,7 +38,7 @@ def operations(cluster, s3, mount):
         "create": lambda: (mount / "created").write_bytes(b"x"),
         "small write": lambda: put("small", 1),
         "large write": lambda: put("large", 20 * MIB),
-        "multipart upload": lambda: Upload(s3, "parts").put(1, bytes(8 * MIB)).put(2, b"x").complete(),
+        "multipart upload": upload_in_parts,
         "small append": lambda: append("small"),
         "large append": lambda: append("large"),
         "copy": lambda: s3.copy_object(Bucket="data", Key="copy", CopySource="data/read"),
