@@ -1,0 +1,117 @@
+"""Runs the day on one system after another. Each has its own store, Spark session and data loaders."""
+
+import contextlib
+import multiprocessing
+import os
+import sys
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+from bench import harness
+from bench.day import page_cache
+from bench.day.data import Data
+from bench.day.figures import Figures, Outcome
+from bench.day.jobs import Jobs, sleep_until
+from bench.day.plan import PAGE_CACHE_BYTES, PERIOD_SECONDS, Plan
+from bench.day.store import Store
+from bench.day.systems import SYSTEMS, Access
+from bench.disk import memory_group
+from bench.driver import MIB
+from bench.harness import Figure, Run
+from bench.peers import queries
+from bench.peers.comparison import isolate_network
+from bench.peers.system import CacheConfig
+from bench.soak import disk_mib
+from spark.session import spark_session
+
+LOADERS = 4
+# Four task slots let a query run beside an ETL job, and overlap their waits for the store.
+SPARK_SETTINGS = {"spark.master": "local[4]"}
+DAY_TIMEOUT_SECONDS = 900
+
+
+def main() -> None:
+    options = harness.parse_options(["day"])
+    names = selected_systems()
+    harness.exit_on_signals()
+    queries.install()
+    harness.report(compare(names, Plan(options.shrink), options.dir), options.output)
+
+
+def selected_systems() -> list[str]:
+    known = {name.lower(): name for name in SYSTEMS}
+    names = (os.environ.get("GOOSEFS_BENCH_SYSTEMS") or ",".join(known)).lower().split(",")
+    if unknown := set(names) - set(known):
+        sys.exit(f"unknown system in GOOSEFS_BENCH_SYSTEMS: {', '.join(unknown)}; choose from {', '.join(known)}")
+    return [known[name] for name in names]
+
+
+def compare(names: list[str], plan: Plan, directory: Path | None) -> Iterator[Figure]:
+    """Yields a system's figures before it stops its servers. A system that fails does not stop the others."""
+    data = Data(plan)
+    figures = Figures(plan)
+    outcomes: dict[str, Outcome] = {}
+    members: Path | None = None
+
+    def measure(name: str) -> Iterator[Figure]:
+        SYSTEMS[name].install()
+        with contextlib.ExitStack() as cleanup:
+            isolate_network(cleanup)
+            outcomes[name] = run_day(Run(cleanup, directory), name, plan, data, members)
+            yield from figures.of_system(name, outcomes[name])
+
+    yield from figures.of_plan()
+    with contextlib.ExitStack() as group:
+        try:
+            members = group.enter_context(memory_group(page_cache.UNLIMITED_BYTES))
+        except OSError as error:
+            yield Figure("page cache", f"not limited, so it enlarges every cache: {error}", "limited", holds=False)
+        yield from harness.each_row(names, measure)
+        yield from figures.of_targets(outcomes)
+
+
+def run_day(run: Run, name: str, plan: Plan, data: Data, members: Path | None) -> Outcome:
+    store = Store(run)
+    # The clients stop after the servers, because a process that hangs in a mount ends only with the mount's daemon.
+    clients = run.cleanup.enter_context(contextlib.ExitStack())
+    access = SYSTEMS[name].start(run, CacheConfig(plan.cache_bytes), data.initial)
+    settings = SPARK_SETTINGS | {f"spark.hadoop.{key}": value for key, value in access.hadoop_settings.items()}
+    (run.directory / "spark").mkdir()
+    loaders = clients.enter_context(multiprocessing.get_context("spawn").Pool(LOADERS))
+    spark = clients.enter_context(spark_session(run.directory / "spark", settings))
+    page_cache_bytes: list[int] = []
+    if members:
+        pids = [*access.servers, spark.sparkContext._gateway.proc.pid]
+        pids += [process.pid for process in multiprocessing.active_children()]
+        page_cache_bytes = run.cleanup.enter_context(page_cache.limited(members, pids, PAGE_CACHE_BYTES))
+
+    jobs = Jobs(data, access, spark, loaders)
+    jobs.run_period(plan.warm_up, time.monotonic())
+    jobs.seconds.clear()
+    page_cache_bytes.clear()
+    store.take_usage()
+    elapsed_seconds, cache_bytes = harness.timed(lambda: run_periods(name, plan, jobs, access))
+    usage = store.take_usage()
+    for partition in plan.new_partitions:
+        jobs.checker.check_output(partition, list(access.outside.contents(f"table/{partition}/part-").values()))
+    return Outcome(elapsed_seconds, jobs.seconds, usage, jobs.checker, jobs.errors, cache_bytes, page_cache_bytes[:])
+
+
+def run_periods(name: str, plan: Plan, jobs: Jobs, access: Access) -> list[int]:
+    """Runs the measured periods, and returns the cache's size before each. A system that falls behind may catch up."""
+    cache_bytes = []
+    started_at = time.monotonic()
+    for number, period in enumerate(plan.periods):
+        if time.monotonic() > started_at + DAY_TIMEOUT_SECONDS:
+            raise TimeoutError(f"only {number} of {len(plan.periods)} periods ended in {DAY_TIMEOUT_SECONDS} s")
+        if access.cache_directory:
+            cache_bytes.append(round(disk_mib(access.cache_directory) * MIB))
+        jobs.run_period(period, started_at + number * PERIOD_SECONDS)
+        print(f"  {name}: period {number + 1} ended after {time.monotonic() - started_at:.0f} s", file=sys.stderr)
+    sleep_until(started_at + len(plan.periods) * PERIOD_SECONDS)
+    return cache_bytes
+
+
+if __name__ == "__main__":
+    main()
