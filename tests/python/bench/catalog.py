@@ -79,7 +79,7 @@ ALIASES = {
     "own-reads": "peers:random-4k-tcp,small-tcp,sequential-tcp,random-4k-local,small-local,sequential-local",
     "own-writes": "peers:write-through,cache-write",
     "past": "reads:fallback",
-    "peers-full": "peers:full-epochs-25,full-epochs-50,full-epochs-80,full-epochs-fresh,full-hot-set,full-loaded",
+    "peers-full": "peers:full-epochs-empty,full-epochs-25,full-epochs-50,full-epochs-80,full-hot-set,full-loaded",
     "pieces": "reads:random",
     "remote:read": "peers:cold-large",
     "remote:write": "peers:write-through",

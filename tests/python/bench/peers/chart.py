@@ -3,6 +3,7 @@
 import dataclasses
 from collections.abc import Mapping
 from pathlib import Path
+from typing import Any
 
 import extras
 from bench.peers.results import OURS, Result, label
@@ -36,7 +37,6 @@ def points(results: Mapping[str, Result]) -> list[Point]:
 def draw(results: Mapping[str, Result], path: Path) -> None:
     """Writes an SVG file. The same results give the same bytes."""
     extras.install("matplotlib")
-    import matplotlib
     from matplotlib.figure import Figure
 
     figure = Figure(figsize=(9.5, 1.6 + 0.24 * len(results)), layout="constrained")
@@ -56,5 +56,12 @@ def draw(results: Mapping[str, Result], path: Path) -> None:
     axes.set_ylim(len(results) - 0.5, -0.5)
     axes.grid(color="#e4e4e4")
     figure.legend(loc="outside upper center", ncols=3, frameon=False)
+    save(figure, path)
+
+
+def save(figure: Any, path: Path) -> None:
+    """Writes a matplotlib figure without a date or random ids."""
+    import matplotlib
+
     with matplotlib.rc_context({"svg.fonttype": "none", "svg.hashsalt": OURS}):
         figure.savefig(path, metadata={"Date": None, "Creator": None})

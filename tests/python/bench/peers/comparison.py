@@ -21,18 +21,18 @@ class Comparison:
     def __init__(self, classes: Iterable[type[System]]) -> None:
         self._classes = list(classes)
         self._systems: dict[str, System] = {}
-        self._unavailable: dict[str, str] = {}
+        self.unavailable: dict[str, str] = {}
         for system in self._classes:
-            with excusing_peers(system.name, self._unavailable):
+            with excusing_peers(system.name, self.unavailable):
                 system.install()
 
     def measure(self, run: Run, row: Row) -> Result:
         able = [system for system in self._classes if row.work in system.caveats]
         for system in able:
-            if system.name not in {*self._systems, *self._unavailable}:
-                with excusing_peers(system.name, self._unavailable):
+            if system.name not in {*self._systems, *self.unavailable}:
+                with excusing_peers(system.name, self.unavailable):
                     self._systems[system.name] = start_system(system, run)
-        not_run = dict(self._unavailable)
+        not_run = dict(self.unavailable)
         clients: dict[str, Client] = {}
         for name in (system.name for system in able if system.name in self._systems):
             with excusing_peers(name, not_run):

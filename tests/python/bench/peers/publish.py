@@ -4,6 +4,8 @@ import argparse
 from pathlib import Path
 
 from bench.peers import chart, results, summary
+from bench.peers.full import counts, curve
+from bench.peers.full.traces import CURVE
 
 
 def publish(path: Path) -> None:
@@ -12,7 +14,18 @@ def publish(path: Path) -> None:
     chart.draw(saved, path.with_suffix(".svg"))
 
 
+def publish_full(path: Path) -> None:
+    saved = counts.load(path)
+    path.with_suffix(".md").write_text(counts.table(saved))
+    if saved.keys() & CURVE.keys():
+        curve.draw(saved, path.with_suffix(".svg"))
+    else:
+        path.with_suffix(".svg").unlink(missing_ok=True)
+
+
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("results", type=Path)
-    publish(parser.parse_args().results)
+    parser.add_argument("--full", action="store_true", help="the file has the full-cache rows")
+    options = parser.parse_args()
+    (publish_full if options.full else publish)(options.results)

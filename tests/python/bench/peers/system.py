@@ -103,6 +103,8 @@ class System(abc.ABC):
     policies: ClassVar[Sequence[str]] = ()
     # Whether the system serves objects that others have put in the bucket.
     serves_objects: ClassVar[bool] = True
+    # Whether a new instance for each full-cache row would take too long.
+    starts_slowly: ClassVar[bool] = False
 
     def __init__(self, run: Run, cache: CacheConfig = LARGE_CACHE) -> None:
         if cache.policy and cache.policy not in self.policies:
@@ -160,10 +162,6 @@ class System(abc.ABC):
         """Caches the files of the directory `path`. A system without a command for that reads them."""
         for file in sorted((self.mount_point() / path.removeprefix("/")).iterdir()):
             read_and_drop_pages(file)
-
-    def reset_cache(self) -> bool:
-        """Empties the cache and its policy's history. Returns False if that needs a new instance."""
-        return False
 
     def seed(self, files: int, length: int) -> str:
         """Returns a new directory whose files are in the origin and not in the cache."""

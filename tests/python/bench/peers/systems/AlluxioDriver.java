@@ -6,7 +6,6 @@ import alluxio.conf.Configuration;
 import alluxio.conf.InstancedConfiguration;
 import alluxio.conf.PropertyKey;
 import alluxio.grpc.CreateDirectoryPOptions;
-import alluxio.grpc.FreePOptions;
 import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.InputStreamReader;
@@ -30,7 +29,7 @@ import java.util.concurrent.atomic.AtomicLong;
  *
  * <p>Arguments: {@code STORE_URI PATTERN_FILE}. It mounts the store at /data unless that exists. System properties
  * configure the client. The additional operation {@code client KEY=VALUE} switches to a client with that setting, and
- * {@code client default} switches back. The operation {@code free} evicts a tree from the cache.
+ * {@code client default} switches back.
  */
 public final class AlluxioDriver {
   private static final int CHUNK_BYTES = 1 << 20;
@@ -144,9 +143,6 @@ public final class AlluxioDriver {
           break;
         case "move":
           fs.rename(new AlluxioURI(path), new AlluxioURI(path + ".moved"));
-          break;
-        case "free":
-          fs.free(new AlluxioURI(path), FreePOptions.newBuilder().setRecursive(true).build());
           break;
         default:
           throw new IllegalArgumentException("unknown operation " + operation);

@@ -4,7 +4,6 @@ import contextlib
 import dataclasses
 import functools
 import getpass
-import os
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -15,7 +14,7 @@ from bench.driver import Driver, pattern_file
 from bench.harness import Run
 from bench.peers.system import LARGE_CACHE, CacheConfig, Client, System, Work, new_path
 from bench.peers.warm_up import KEEP_COMPILER_THREADS, Compilers
-from conftest import eventually, free_ports
+from conftest import free_ports
 from s3.gateway import Endpoint
 from stores import jvm
 from stores.s3 import ACCESS_KEY, REGION, SECRET_KEY, clean_environment
@@ -65,6 +64,8 @@ class Alluxio(System):
     )
     warm_up_seconds = 3
     policies = tuple(POLICIES)
+    starts_slowly = True
+    java_options = JAVA_OPTIONS
 
     def __init__(self, run: Run, cache: CacheConfig = LARGE_CACHE) -> None:
         super().__init__(run, cache)
@@ -115,15 +116,6 @@ class Alluxio(System):
 
     def cache_directory(self) -> Path:
         return self.run.directory / "cache"
-
-    def reset_cache(self) -> bool:
-        def is_empty() -> bool:
-            self._unwarmed.run("free", "/")
-            return not any(files for _, _, files in os.walk(self.cache_directory()))
-
-        # Its policies remember nothing about evicted blocks.
-        eventually(is_empty, 60, "Alluxio to free its blocks")
-        return True
 
     @functools.cached_property
     def _unwarmed(self) -> Client:
@@ -188,7 +180,13 @@ class Alluxio(System):
         options = [f"-Dalluxio.{key}={value}" for key, value in settings.items()]
         options += [f"-Ds3a.accessKeyId={ACCESS_KEY}", f"-Ds3a.secretKey={SECRET_KEY}", f"-Djava.io.tmpdir={home}"]
         options += [f"-Dlog4j.configuration={(HERE / 'log4j.properties').as_uri()}"]
-        return [daemon.program(JAVA), *JAVA_OPTIONS, *options, "-cp", _classpath(), *arguments]
+        return [daemon.program(JAVA), *self.java_options, *options, "-cp", _classpath(), *arguments]
+
+
+class UntimedAlluxio(Alluxio):
+    """For rows that only count. It saves the CPU time of the optimising compiler."""
+
+    java_options = [*JAVA_OPTIONS, "-XX:TieredStopAtLevel=1"]
 
 
 @functools.cache
