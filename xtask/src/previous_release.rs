@@ -57,8 +57,8 @@ fn cached_build(root: &Path, target: &Path, commit: &str) -> Result<Option<PathB
     copy_profiles(root, checkout.path())?;
 
     let mut cargo = Command::new("cargo");
-    // Selecting a test enables the same features as in the copied libraries.
-    cargo.args(["build", "--locked", "--workspace", "--bin=goosefs", "--test=program"]);
+    // Selecting the examples enables the features of dev-dependencies, as in the copied libraries.
+    cargo.args(["build", "--locked", "--workspace", "--bin=goosefs", "--examples"]);
     for package in workspace_packages(checkout.path())? {
         cargo.arg(format!("--config=profile.dev.package.{package}.opt-level=0"));
     }
@@ -99,7 +99,6 @@ mod tests {
             ("Cargo.toml", manifest),
             ("src/lib.rs", r#"pub const AGE: &str = "old";"#),
             ("src/main.rs", r#"fn main() { print!("{}", goosefs::AGE); }"#),
-            ("tests/program.rs", ""),
         ]);
         let (root, target) = (tree.root(), tree.root().join("target"));
         let script = "cargo generate-lockfile --offline; git init; git add .
