@@ -3,13 +3,14 @@
 import getpass
 import resource
 import subprocess
+from pathlib import Path
 
 import pytest
 
 from conftest import eventually
 from fleet.conftest import MIB, content
 from fleet.crowd import failed_downloads, idle_connections
-from s3.gateway import Endpoint, local_port
+from s3.gateway import Endpoint, local_port, read
 from stores.s3 import clean_environment
 
 MASTER_LIMIT = "goosefs.master.rpc.connections.max"
@@ -54,6 +55,26 @@ def test_doctor_names_the_setting_of_a_full_worker(start_local):
     with idle_connections(cluster.ports["worker"], 6) as refused:
         assert refused == 1
         eventually(lambda: WORKER_LIMIT in cluster.cli("fsadmin", "doctor", "servers"))
+
+
+def connections_to(port):
+    """Returns the source addresses of the established connections to a loopback port."""
+    established = "01"
+    rows = (line.split() for line in Path("/proc/net/tcp").read_text().splitlines())
+    return {source for _, source, target, state, *_ in rows if (target, state) == (f"0100007F:{port:04X}", established)}
+
+
+def test_each_user_of_a_gateway_reuses_one_connection_to_a_worker(start_cluster, bucket):
+    bucket.put("f", b"data")
+    cluster = start_cluster({"goosefs.user.short.circuit.enabled": "false"})
+    cluster.cli("fs", "distributedLoad", "/data")
+    users = [Endpoint.create_key(cluster.cli, local_port(cluster), f"user{n}").client() for n in range(4)]
+    before = connections_to(cluster.ports["worker"])
+    seen = set()
+    for user in users * 3:
+        assert read(user, "f") == b"data"
+        seen |= connections_to(cluster.ports["worker"])
+    assert len(seen - before) == len(users)
 
 
 def test_downloads_beyond_the_memory_budget_wait_instead_of_failing(start_cluster, bucket):

@@ -50,7 +50,8 @@ def test_the_worker_does_not_repeat_a_lookup(warm):
     assert calls.total() <= 0.05 * len(FILES)
 
     s3 = Endpoint.create_key(cluster.cli, local_port(cluster), "gateway").client()
-    assert calls_to_read(cluster, lambda name: read(s3, name))["Resolve"] == 0
+    calls = calls_to_read(cluster, lambda name: read(s3, name))
+    assert calls["Resolve"] == 0 and calls["Lookup"] == len(FILES)
 
     # Official clients carry no grant.
     official = cluster.client()
