@@ -270,6 +270,9 @@ def test_an_official_client_is_refused_while_its_open_stream_holds_the_limit(tmp
         # This client cannot switch to the store after a worker has refused a block.
         with pytest.raises(Exception, match="unevictable limit is 8"):
             fs.write_file("/async", bytes(5 * MIB), write_type=WriteType.AsyncThrough)
+        # The refusal arrives while this client still has more to send than its buffers hold.
+        with pytest.raises(Exception, match="unevictable limit is 8"):
+            fs.write_file("/large", bytes(60 * MIB), write_type=WriteType.MustCache)
 
 
 @pytest.mark.parametrize(

@@ -75,9 +75,14 @@ where
     ///
     /// Use this after the response has ended if the client may still be sending. Dropping the stream instead resets it,
     /// and the HTTP/2 library counts the frames that then arrive against a limit for the connection's lifetime.
-    pub async fn drain(mut self) {
+    pub async fn drain(self) {
+        self.drain_for(DRAIN_TIMEOUT).await;
+    }
+
+    /// Like [`Requests::drain`], with another time limit.
+    pub async fn drain_for(mut self, limit: Duration) {
         let discard_all = async { while let Ok(Some(_)) = self.next().await {} };
-        tokio::time::timeout(DRAIN_TIMEOUT, discard_all).await.ok();
+        tokio::time::timeout(limit, discard_all).await.ok();
     }
 
     fn decode(&mut self) -> Result<Option<M>, Status> {

@@ -14,11 +14,15 @@ use rpc::block::Requests;
 use rpc::{Checksums, GrpcResponse, MAX_MESSAGE_BYTES};
 use std::fmt::Display;
 use std::sync::Arc;
+use std::time::Duration;
 use tonic::Status;
 use types::{MountId, Principal};
 
 /// Number of yields to the connection task between the client's half-close and the commit.
 const RESET_CHECK_YIELDS: usize = 2;
+/// How long a failed stream accepts further data. Official clients read the status only when they flush or close. If the
+/// stream is reset before that, they report a closed channel instead of the cause.
+const FAILED_STREAM_LINGER: Duration = Duration::from_secs(10);
 
 type Messages<B> = Requests<WriteRequest, B>;
 
@@ -33,10 +37,10 @@ where
         Err(status) => return status.into_http(),
     };
     let (mut replies, response) = replies();
-    let messages = Messages::new(request.into_body(), MAX_MESSAGE_BYTES);
+    let mut messages = Messages::new(request.into_body(), MAX_MESSAGE_BYTES);
     let tasks = service.tasks.clone();
     tasks.spawn(async move {
-        let status = match run_stream(&service, caller, messages, &mut replies).await {
+        let status = match run_stream(&service, caller, &mut messages, &mut replies).await {
             Ok(()) => Status::ok(""),
             Err(error) => {
                 tracing::debug!(error = %error.sentence(), "write stream ended without a commit");
@@ -44,6 +48,7 @@ where
             }
         };
         replies.finish(status).await;
+        tokio::spawn(messages.drain_for(FAILED_STREAM_LINGER));
     });
     response.await
 }
@@ -51,14 +56,14 @@ where
 async fn run_stream<B>(
     service: &Arc<Service>,
     caller: Principal,
-    mut messages: Messages<B>,
+    messages: &mut Messages<B>,
     replies: &mut Replies,
 ) -> Result<(), WorkerError>
 where
     B: Body<Data = Bytes> + Unpin,
     B::Error: Display,
 {
-    let first = next_message(&mut messages, "before its first command").await?;
+    let first = next_message(messages, "before its first command").await?;
     let Some(Value::Command(command)) = first else {
         return Err(WorkerError::Invalid("a write stream must begin with a command; send it before any data".into()));
     };
@@ -70,7 +75,7 @@ where
     let target = target_of(command)?;
     let context = format!("while writing {target}");
     let mut write = Write::open_for_client(&service.writes, caller, &target, OnCacheFailure::Discard).await?;
-    if let Err(error) = receive_data(&mut write, &mut messages, replies, &context).await {
+    if let Err(error) = receive_data(&mut write, messages, replies, &context).await {
         write.abort().await;
         return Err(error);
     }
