@@ -8,11 +8,9 @@ use master_core::{Event, LoadRequest, Request, Ticket};
 use master_shared::Shared;
 use master_shared::error::Error;
 use meta::{Batch, BatchItem, BatchOp, Done, Op, Read, StoreError};
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use store::ColdRead;
 use tokio::sync::oneshot;
 use types::{Monotonic, OperationId, Principal};
 
@@ -20,10 +18,6 @@ use types::{Monotonic, OperationId, Principal};
 pub const LONG_CALL: Duration = Duration::from_secs(280);
 /// A caller waits this long past its deadline, so that it normally receives the core's own, more specific error.
 const REPLY_GRACE: Duration = Duration::from_secs(1);
-/// How often one read waits for the disk on another thread. It starts over each time, so a longer one blocks instead.
-const COLD_READS_MAX: usize = 32;
-/// How long a read waits for another thread. A hanging under store may occupy all of them.
-const COLD_READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A handle to the core. Cheap to clone.
 #[derive(Clone)]
@@ -109,38 +103,17 @@ impl Handle {
     pub async fn read<R>(&self, mut read: impl FnMut(&dyn Read) -> Result<R, StoreError>) -> Result<R, Error> {
         slot::count_read();
         let mut is_confirmed = false;
-        let mut cold_reads_left = COLD_READS_MAX;
         loop {
-            let mut cold = None;
-            if is_confirmed || self.shared.leads() {
-                let state = &self.shared.state;
-                let attempt = match cold_reads_left {
-                    0 => Ok(self.shared.read_any(&mut read)),
-                    _ => state.read_resident(|view| read(view)).map(|result| result.map_err(Error::from)),
-                };
-                match attempt {
-                    Ok(result) if is_confirmed || result.is_err() || self.shared.has_lease() => return result,
-                    Ok(_) => {}
-                    Err(declined) => cold = Some(declined),
-                }
+            // The leadership may change while the read waits for the disk, so each attempt checks it.
+            let attempt = |view: &dyn Read| (is_confirmed || self.shared.leads()).then(|| read(view)).transpose();
+            if let Some(result) = self.shared.read_yielding(attempt).await?
+                && (is_confirmed || self.shared.has_lease())
+            {
+                return Ok(result);
             }
-            if let Some(cold) = cold {
-                cold_reads_left = if self.warm(cold).await { cold_reads_left - 1 } else { 0 };
-            } else {
-                self.call(self.deadline(), Event::Confirm).await?;
-                is_confirmed = true;
-            }
+            self.call(self.deadline(), Event::Confirm).await?;
+            is_confirmed = true;
         }
-    }
-
-    /// Reads from the metastore's disk on another thread. Returns whether that succeeded.
-    fn warm(&self, cold: ColdRead) -> Pin<Box<dyn Future<Output = bool> + Send>> {
-        let shared = Arc::clone(&self.shared);
-        Box::pin(async move {
-            let Ok(runtime) = tokio::runtime::Handle::try_current() else { return false };
-            let task = runtime.spawn_blocking(move || shared.state.warm(&cold).is_ok());
-            matches!(tokio::time::timeout(COLD_READ_TIMEOUT, task).await, Ok(Ok(true)))
-        })
     }
 
     /// Returns whether the operation has taken effect and is still remembered, as of this call or later.

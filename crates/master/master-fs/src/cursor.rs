@@ -163,7 +163,7 @@ impl<'a> Cursor<'a> {
         let position = just_before(self.name_prefix(key)).max(position.to_owned());
         let open = OpenDirectory {
             bound: self.bound(&directory, after),
-            level: Level::open(self.fs.shared(), directory, self.order, self.name_prefix(key), &position)?,
+            level: Level::open(directory, self.order, self.name_prefix(key), &position),
             key: key.to_owned(),
             covered: Covered { until: Some(position.clone()), seen: self.fs.shared().applied(), is_new: false },
             position,
@@ -208,7 +208,7 @@ impl<'a> Cursor<'a> {
 
     async fn next_in(&mut self, open: &mut OpenDirectory) -> Result<Option<KeyedEntry>, Error> {
         loop {
-            let next = open.level.next(self.fs.shared())?;
+            let next = open.level.next(self.fs.shared()).await?;
             if next.as_ref().is_some_and(|next| next.key == open.position && !open.resumes) {
                 continue;
             }
@@ -305,7 +305,7 @@ impl<'a> Cursor<'a> {
             Gap::Expired => (open.covered, open.reloads) = (covered, open.reloads + 1),
         }
         let (directory, prefix) = (self.fs.known_directory(&path).await?, self.name_prefix(&open.key));
-        open.level = Level::open(self.fs.shared(), directory, self.order, prefix, &open.position)?;
+        open.level = Level::open(directory, self.order, prefix, &open.position);
         Ok(())
     }
 

@@ -11,6 +11,7 @@ use crate::error::Error;
 use crate::yielding::ENTRIES_PER_STEP;
 use meta::{Caller, Read, Status, StoreError};
 use std::collections::VecDeque;
+use std::sync::Arc;
 use types::MAX_NAME_BYTES;
 
 /// Edges read by a directory's first scan. Later scans grow to [`ENTRIES_PER_STEP`].
@@ -34,6 +35,8 @@ pub struct Level {
     directory: Status,
     order: Order,
     prefix: String,
+    /// The position at which the first scan looks for deferred subdirectories. Empty after that scan.
+    resumed_at: String,
     /// The lowest name of the next scan, or `None` after the last scan.
     from: Option<String>,
     scan_size: usize,
@@ -45,19 +48,17 @@ pub struct Level {
 impl Level {
     /// Starts at the entries that begin with `prefix` and sort after `after`. In key order, a subdirectory whose key
     /// contains `after` comes first.
-    pub fn open(shared: &Shared, directory: Status, order: Order, prefix: &str, after: &str) -> Result<Level, Error> {
-        let passed = if order == Order::Names { "" } else { after };
-        let deferred = shared.read_any(|read| deferred_at(read, &directory, passed))?;
-        let deferred = deferred.into_iter().map(|status| keyed(order, status)).filter(|it| it.key.starts_with(prefix));
-        Ok(Level {
+    pub fn open(directory: Status, order: Order, prefix: &str, after: &str) -> Level {
+        Level {
             directory,
             order,
             prefix: prefix.to_owned(),
+            resumed_at: if order == Order::Names { String::new() } else { after.to_owned() },
             from: Some(format!("{after}\0").max(prefix.to_owned())),
             scan_size: FIRST_SCAN,
             scanned: VecDeque::new(),
-            deferred: deferred.collect(),
-        })
+            deferred: Vec::new(),
+        }
     }
 
     /// Returns the directory. If metadata can expire, this is its state at the last scan.
@@ -65,10 +66,10 @@ impl Level {
         &self.directory
     }
 
-    pub fn next(&mut self, shared: &Shared) -> Result<Option<KeyedEntry>, Error> {
+    pub async fn next(&mut self, shared: &Arc<Shared>) -> Result<Option<KeyedEntry>, Error> {
         loop {
             if self.scanned.is_empty() {
-                self.scan(shared)?;
+                Box::pin(self.scan(shared)).await?;
             }
             let upcoming = self.scanned.front().map(|entry| entry.key.trim_end_matches('/'));
             if self.deferred.last().is_some_and(|lowest| upcoming.is_none_or(|name| lowest.key.as_str() < name)) {
@@ -81,14 +82,21 @@ impl Level {
         }
     }
 
-    fn scan(&mut self, shared: &Shared) -> Result<(), Error> {
+    async fn scan(&mut self, shared: &Arc<Shared>) -> Result<(), Error> {
         let Some(from) = self.from.take() else { return Ok(()) };
+        if !self.resumed_at.is_empty() {
+            let deferred = shared.read_yielding(|read| deferred_at(read, &self.directory, &self.resumed_at)).await?;
+            self.deferred = deferred.into_iter().map(|status| keyed(self.order, status)).collect();
+            self.deferred.retain(|entry| entry.key.starts_with(&self.prefix));
+            self.resumed_at.clear();
+        }
         let (size, resolved) = (self.scan_size, &self.directory.spot);
-        let (entries, current) = shared.read_any(|read| {
+        let scan = shared.read_yielding(|read| {
             let entries = meta::entries_from(read, &self.directory, &from, size)?;
             let may_expire = shared.expiry_guards.is_enabled();
             Ok((entries, if may_expire { meta::status(read, &Caller::system(), &resolved.path)?.ok() } else { None }))
-        })?;
+        });
+        let (entries, current) = scan.await?;
         if let Some(current) = current.filter(|current| current.spot.inode.id == resolved.inode.id) {
             self.directory = current;
         }

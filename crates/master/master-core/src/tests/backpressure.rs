@@ -1,7 +1,9 @@
 //! Backpressure when metastore compaction stalls.
 
 use super::*;
+use master_shared::level::{Level, Order};
 use meta::{Change as Record, Changes, Family, Read, Store};
+use std::task::{Context, Waker};
 use store::{RocksConfig, RocksStore};
 
 /// The memtable size, which is so small that a few hundred records fill a table file.
@@ -17,18 +19,48 @@ fn last_reply(world: &World) -> &Result<Done, Error> {
     world.replies.last_key_value().expect("a request was answered").1
 }
 
+fn open_store(dir: &std::path::Path) -> Arc<RocksStore> {
+    RocksStore::format(dir, CLUSTER).expect("an empty directory");
+    let config = RocksConfig { memtable_bytes: MEMTABLE_BYTES, ..RocksConfig::default() };
+    Arc::new(RocksStore::open(dir, &config, CLUSTER).expect("formatted"))
+}
+
+fn world_on(store: &Arc<RocksStore>) -> World {
+    let mut world = World::new(21);
+    world.log = MemLog::new(CLUSTER);
+    let node_config = NodeConfig::new(MemberId(1), vec![MemberId(1)]);
+    (world.core, world.shared) = boot_on(node_config, store.clone(), &world.clock, &world.log, 7);
+    world.settle();
+    world
+}
+
+#[test]
+fn a_cold_listing_leaves_its_thread_to_other_calls() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let store = open_store(dir.path());
+    let mut world = world_on(&store);
+    world.request(directory(0));
+    world.settle();
+    let root = world.shared.read_any(|read| meta::status(read, &meta::Caller::system(), &GfsPath::root()));
+    let mut level = Level::open(root.expect("a read").expect("the root exists"), Order::Keys, "d", "");
+    store.flush().expect("flush");
+
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().max_blocking_threads(1).build();
+    let runtime = runtime.expect("a runtime");
+    let _context = runtime.enter();
+    let (disk, disk_wait) = std::sync::mpsc::channel::<()>();
+    runtime.spawn_blocking(move || disk_wait.recv());
+    let mut first = std::pin::pin!(level.next(&world.shared));
+    assert!(first.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+    drop(disk);
+    assert_eq!(runtime.block_on(first).expect("a read").expect("an entry").key, "d0/");
+}
+
 #[test]
 fn stalled_compaction_rejects_changes_until_it_catches_up() {
     let dir = tempfile::tempdir().expect("a directory");
-    let db_path = dir.path().join("db");
-    RocksStore::format(&db_path, CLUSTER).expect("an empty directory");
-    let config = RocksConfig { memtable_bytes: MEMTABLE_BYTES, ..RocksConfig::default() };
-    let store = Arc::new(RocksStore::open(&db_path, &config, CLUSTER).expect("formatted"));
-    let mut world = World::new(21);
-    let (node_config, log) = (NodeConfig::new(MemberId(1), vec![MemberId(1)]), MemLog::new(CLUSTER));
-    let (core, shared) = boot_on(node_config, store.clone(), &world.clock, &log, 7);
-    (world.core, world.shared, world.log) = (core, shared, log);
-    world.settle();
+    let store = open_store(dir.path());
+    let mut world = world_on(&store);
     world.request(directory(0));
     world.settle();
     assert!(last_reply(&world).is_ok(), "{:?}", last_reply(&world));

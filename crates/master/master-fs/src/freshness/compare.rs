@@ -213,7 +213,7 @@ impl Comparison {
     async fn visit(&mut self) -> Result<bool, Error> {
         let Some(frame) = self.walk.last_mut() else { return self.open_range().await };
         let (range, is_recent) = (frame.range, frame.is_recent);
-        let next = frame.level.next(self.reconciler.fs.shared())?;
+        let next = frame.level.next(self.reconciler.fs.shared()).await?;
         let until = range.and_then(|range| self.ranges[range].until.as_deref());
         let Some(KeyedEntry { key, status }) = next.filter(|next| until.is_none_or(|until| next.key.as_str() <= until))
         else {
@@ -225,9 +225,9 @@ impl Comparison {
         let name = status.spot.name.as_ref().expect("an entry has a name");
         match range.map(|range| (range, &mut self.ranges[range])) {
             Some((_, listed)) if key <= listed.after || listed.links.contains(name) => {}
-            Some((range, listed)) if listed.names.contains_key(name) => self.compare(range, status, is_recent)?,
+            Some((range, listed)) if listed.names.contains_key(name) => self.compare(range, status, is_recent),
             Some(_) if is_cut_off => {}
-            Some(_) | None => self.record_absent(status, is_recent)?,
+            Some(_) | None => self.record_absent(status, is_recent),
         }
         Ok(true)
     }
@@ -240,7 +240,7 @@ impl Comparison {
         };
         if let Some(directory) = self.reconciler.directory(&range.path).await? {
             let is_recent = self.reconciler.has_changed_since(&range.path, self.settled).await?;
-            let level = Level::open(self.reconciler.fs.shared(), directory, Order::Keys, "", &range.after)?;
+            let level = Level::open(directory, Order::Keys, "", &range.after);
             self.walk.push(Frame { level, range: Some(self.next_range), is_recent });
         }
         self.next_range += 1;
@@ -260,24 +260,24 @@ impl Comparison {
         let is_at_edge = |name: &&Name| !listed.includes(name.as_str()) || !listed.includes(&format!("{name}/"));
         for name in listed.names.keys().filter(is_at_edge).cloned().collect::<Vec<_>>() {
             if let Some(status) = self.reconciler.status(&directory.path.child(&name)).await? {
-                self.compare(range, status, is_recent)?;
+                self.compare(range, status, is_recent);
             }
         }
         Ok(())
     }
 
     /// Compares an inode with the listed entry of its name.
-    fn compare(&mut self, range: usize, status: Status, is_recent: bool) -> Result<(), Error> {
+    fn compare(&mut self, range: usize, status: Status, is_recent: bool) {
         let (belongs_to_store, inode) = (self.belongs_to_store(&status), status.spot.inode.clone());
         let ListedRange { names, key, .. } = &mut self.ranges[range];
         let Some((name, found)) = status.spot.name.as_ref().and_then(|name| names.remove_entry(name)) else {
-            return Ok(());
+            return;
         };
         if !belongs_to_store || found.directory != inode.is_directory() {
             self.mismatched.insert(format!("{key}{name}"));
         }
         if !belongs_to_store {
-            return Ok(());
+            return;
         }
         if !inode.is_in_store() {
             // Inserting a directory again marks it as stored. A file that exists only here hides the object.
@@ -288,7 +288,7 @@ impl Comparison {
                 // The listed file may be an empty object that a directory takes precedence over. The directory's
                 // entries then need a lookup too.
                 true if found.length == 0 => self.directories.push(status.spot.path),
-                true => self.record_absent(status, true)?,
+                true => self.record_absent(status, true),
                 false => self.add_contradiction(status.spot.path, Some(found), true),
             }
         } else if meta::may_differ(&inode, &found) {
@@ -296,25 +296,23 @@ impl Comparison {
             let is_marker = found.directory && self.markers.is_some();
             self.add_contradiction(status.spot.path, Some(found), !is_marker && (is_recent || self.is_recent(&inode)));
         }
-        Ok(())
     }
 
-    fn record_absent(&mut self, status: Status, is_recent: bool) -> Result<(), Error> {
+    fn record_absent(&mut self, status: Status, is_recent: bool) {
         let is_recent = is_recent || self.is_recent(&status.spot.inode);
         let is_vacant = self.is_recursive && status.spot.inode.is_directory() && self.vacant.len() < PAGE_KEYS;
         if !self.belongs_to_store(&status) || !(status.spot.inode.is_in_store() || is_vacant) {
-            return Ok(());
+            return;
         }
         if is_vacant {
             self.vacant.push(ListedRange::new(status.spot.path.clone(), status.spot.key.to_string()));
         }
         if status.spot.inode.is_directory() {
-            let level = Level::open(self.reconciler.fs.shared(), status, Order::Keys, "", "")?;
+            let level = Level::open(status, Order::Keys, "", "");
             self.walk.push(Frame { level, range: None, is_recent });
         } else {
             self.add_contradiction(status.spot.path, None, is_recent);
         }
-        Ok(())
     }
 
     fn add_contradiction(&mut self, path: GfsPath, found: Option<UfsEntry>, needs_lookup: bool) {

@@ -29,7 +29,7 @@ impl FileSystem {
     /// Walks one page of known files after a position. It ends before a directory that is not loaded, because the store
     /// may have any number of keys there.
     pub(super) async fn survey(&self, root: &Status, after: &str, bound: Bound) -> Result<Survey, Error> {
-        let mut levels = vec![Level::open(self.shared(), root.clone(), Order::Keys, "", after)?];
+        let mut levels = vec![Level::open(root.clone(), Order::Keys, "", after)];
         let mut survey = Survey { due_after: after.to_owned(), ..Survey::default() };
         let mut reached = after.to_owned();
         let mut files = 0;
@@ -38,7 +38,7 @@ impl FileSystem {
                 yield_now().await;
             }
             let Some(level) = levels.last_mut() else { return Ok(survey) };
-            let Some(KeyedEntry { key, status }) = level.next(self.shared())? else {
+            let Some(KeyedEntry { key, status }) = level.next(self.shared()).await? else {
                 levels.pop();
                 continue;
             };
@@ -55,7 +55,7 @@ impl FileSystem {
                 reached = position;
             } else if is_in_mount && is_loaded(&status) {
                 let rest = after.strip_prefix(&position).unwrap_or_default();
-                levels.push(Level::open(self.shared(), status, Order::Keys, "", rest)?);
+                levels.push(Level::open(status, Order::Keys, "", rest));
                 reached = reached.max(position);
                 continue;
             } else if files == 0 {

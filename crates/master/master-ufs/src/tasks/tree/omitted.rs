@@ -24,6 +24,7 @@ impl Step<'_> {
         loop {
             let next = stored
                 .next()
+                .await
                 .map_err(unreadable)?
                 .filter(|resolved| until.as_deref().is_none_or(|end| &*resolved.key <= end));
             if let Some(resolved) =
@@ -80,30 +81,29 @@ impl<'a> StoredInodes<'a> {
         if let Some(root) = step.stores.shared.read_any(|read| meta::by_inode(read, step.tree.inode))? {
             // A committed rename no longer lists, so the inode still has the source's key.
             inodes.root = Some(root.spot.clone());
-            inodes.enter(root)?;
+            inodes.enter(root);
         }
         Ok(inodes)
     }
 
-    fn enter(&mut self, directory: meta::Status) -> Result<(), Error> {
+    fn enter(&mut self, directory: meta::Status) {
         let after = self.after.strip_prefix(&*directory.spot.key).unwrap_or_default();
-        self.open.push(Level::open(&self.step.stores.shared, directory, Order::Keys, "", after)?);
-        Ok(())
+        self.open.push(Level::open(directory, Order::Keys, "", after));
     }
 
-    fn next(&mut self) -> Result<Option<ResolvedInode>, Error> {
+    async fn next(&mut self) -> Result<Option<ResolvedInode>, Error> {
         if let Some(root) = self.root.take() {
             return Ok(Some(root));
         }
         while let Some(level) = self.open.last_mut() {
-            let Some(entry) = level.next(&self.step.stores.shared)? else {
+            let Some(entry) = level.next(&self.step.stores.shared).await? else {
                 self.open.pop();
                 continue;
             };
             let resolved = entry.status.spot.clone();
             if resolved.inode.is_in_store() {
                 if resolved.inode.is_directory() {
-                    self.enter(entry.status)?;
+                    self.enter(entry.status);
                 }
                 return Ok(Some(resolved));
             }
