@@ -1,5 +1,6 @@
 """Cold small files are fetched ahead of a program that reads them through a mount."""
 
+import os
 import random
 import subprocess
 import tarfile
@@ -17,6 +18,13 @@ def files(bucket):
     files = {f"t/{part}/{number:02}": f"{part}{number}".encode() for part in "ab" for number in range(40)}
     bucket.put_many(files)
     return files
+
+
+def free(cluster, files):
+    # The job frees only blocks that the worker has reported.
+    eventually(lambda: cluster.cli("fs", "ls", "-R", "/data/t").count("100%") == len(files), 60)
+    cluster.cli("job", "free", "/data/t")
+    eventually(lambda: worker_metric(cluster, "blocks") == 0, 60)
 
 
 def test_tar_fetches_many_files_at_once_and_each_only_once(files, mount, proxy, tmp_path):
@@ -37,16 +45,25 @@ def test_freed_files_are_fetched_again_only_if_the_kernel_lacks_them(
 ):
     mount = start_mount(cluster, options=options)
     mount.sh("tar -cf - t | wc -c")
-    # The job frees only blocks that the worker has reported.
-    eventually(lambda: cluster.cli("fs", "ls", "-R", "/data/t").count("100%") == len(files), 60)
-    cluster.cli("job", "free", "/data/t")
-    eventually(lambda: worker_metric(cluster, "blocks") == 0, 60)
+    free(cluster, files)
     proxy.clear()
     with proxy.hold("GetObject", "t/b/*") as held:
         tar = subprocess.Popen(["bash", "-c", "tar -cf - t | wc -c"], cwd=mount.path)
         held.wait(11 if is_fetched else 0)
     assert tar.wait(60) == 0
     assert fetched(proxy) == (list(files) if is_fetched else [])
+
+
+def test_a_later_epoch_reads_evicted_files_that_were_overwritten_outside(files, cluster, mount, bucket):
+    for key in files:
+        with open(mount / key, "rb") as file:
+            file.read()
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+    free(cluster, files)
+    eventually(lambda: "100%" not in cluster.cli("fs", "ls", "-R", "/data/t"), 60)
+    replaced = {key: b"a longer version" for key in list(files)[::4]}
+    bucket.put_many(replaced)
+    assert {key: (mount / key).read_bytes() for key in reversed(files)} == files | replaced
 
 
 def test_files_that_are_read_out_of_order_prefetch_nothing(files, mount, proxy):

@@ -66,7 +66,10 @@ pub(crate) struct State {
     /// Wrapping counts of reads and changes, either of which may leave pages in the kernel's cache.
     pub read_count: u32,
     pub change_count: u32,
-    pub was_opened: bool,
+    /// The latest `open` for reading.
+    pub opened_at: Option<Instant>,
+    /// When the kernel last requested the first page.
+    pub first_page_read_at: Option<Instant>,
     /// The generation whose attributes the kernel has.
     pub announced: Option<FileId>,
     pub announced_length: u64,
@@ -142,7 +145,8 @@ impl Node {
             overwriters: 0,
             read_count: 0,
             change_count: 0,
-            was_opened: false,
+            opened_at: None,
+            first_page_read_at: None,
             announced: None,
             announced_length,
             has_stale_pages: false,
@@ -206,7 +210,8 @@ impl Node {
             state.link = Link::Current;
             state.is_path_unverified = false;
             state.has_stale_pages = true;
-            state.was_opened = false;
+            state.opened_at = None;
+            state.first_page_read_at = None;
         }
         may_move
     }

@@ -107,6 +107,9 @@ impl Vfs {
 
     /// Cancel-safe: the handle then starts a new stream.
     async fn read_committed(&self, handle: &Handle, entry: &Entry, range: Range<u64>) -> Result<Vec<Bytes>> {
+        if range.start == 0 {
+            self.evicted_pages.note_first_page(&handle.node);
+        }
         if let Some(data) = take_preread(handle, entry.status.file, &range) {
             return Ok(vec![data]);
         }

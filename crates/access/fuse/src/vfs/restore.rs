@@ -14,6 +14,7 @@ use std::collections::HashMap;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
+use std::time::Instant;
 use types::{InodeId, UnixMs};
 
 impl Vfs {
@@ -28,7 +29,9 @@ impl Vfs {
         for (id, record) in self.records.values::<NodeRecord>(Kind::Node)? {
             let node = self.restore_node(INodeNo(id), &record)?;
             let mut state = node.state.lock();
-            (state.was_opened, state.has_stale_pages, state.backing_id) = (true, false, record.backing_id);
+            state.opened_at = Some(Instant::now());
+            state.has_stale_pages = false;
+            state.backing_id = record.backing_id;
             drop(state);
             let backing = record.backing_id.map(|id| Arc::new(Backing::restore(&self.kernel, id)));
             node.content.try_write().map_err(io::Error::other)?.passthrough.backing = backing;

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use client::Freshness;
 use client::files::{Entry, Lookup};
 use fuser::Errno;
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
@@ -33,9 +34,32 @@ pub(crate) struct Preread {
     _memory: Reservation,
 }
 
+/// Estimates which files the kernel has evicted from its page cache, which it does not report. It evicts the oldest
+/// first, so a page that it requests again shows that the older ones are gone too.
+#[derive(Default)]
+pub(super) struct EvictedPages {
+    used_until: Mutex<Option<Instant>>,
+}
+
+impl EvictedPages {
+    pub fn note_first_page(&self, node: &Node) {
+        let now = Instant::now();
+        let Some(previous) = node.state.lock().first_page_read_at.replace(now) else { return };
+        // The margin covers the next files of a reader that repeats its order.
+        let margin = now.saturating_duration_since(previous) / 8;
+        let mut used_until = self.used_until.lock();
+        *used_until = Some(previous + margin).max(*used_until);
+    }
+
+    fn includes(&self, used_at: Instant) -> bool {
+        Some(used_at) <= *self.used_until.lock()
+    }
+}
+
 impl Vfs {
-    /// Checks a persisted file that is not fully cached, at its first `open`. Returns the content if the check read all
-    /// of it. The prefetch of the next files starts first, so that it overlaps the check. Errors: `ESTALE`.
+    /// Checks a persisted file that is not fully cached, at its first `open`. A small one is checked again once the kernel
+    /// has evicted it. Returns the content if the check read all of it. The prefetch of the next files starts first, so
+    /// that it overlaps the check. Errors: `ESTALE`.
     pub(super) async fn verify_for_reading(
         &self,
         caller: Caller,
@@ -44,8 +68,10 @@ impl Vfs {
     ) -> Result<Option<Preread>> {
         let status = node.entry().status.clone();
         let needs_store = status.cached_percent < 100 && status.length > 0 && node.dirty().is_none();
+        let previous_open = node.state.lock().opened_at.replace(Instant::now());
+        let needs_fetch = |at| needs_store && status.length <= SMALL_FILE_BYTES && self.evicted_pages.includes(at);
         // The kernel may serve a later open from its page cache, so only a `read` continues the prefetch then.
-        if std::mem::replace(&mut node.state.lock().was_opened, true) {
+        if !previous_open.is_none_or(needs_fetch) {
             return Ok(None);
         }
         let fs = self.client(caller);
