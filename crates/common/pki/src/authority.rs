@@ -5,7 +5,7 @@ use crate::role::DOMAIN;
 use crate::{Certificate, Error, Role, check_cluster_name, check_holder_name};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose,
+    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
 };
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -47,7 +47,7 @@ impl Authority {
     /// Creates the self-signed certificate of a new CA.
     pub fn generate(cluster: &str, now: UnixMs, lifetime: Duration) -> Result<Issued, Error> {
         check_cluster_name(cluster)?;
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         // Distinct names let an old and a new CA share a bundle.
         let name = format!("GooseFS CA {}", hex::encode(&key.public_key_raw()[1..7]));
         let mut params = params(&name, Vec::new(), now, lifetime)?;
@@ -91,7 +91,7 @@ impl Authority {
         if request.role != Role::User || !request.hosts.is_empty() {
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         }
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         Ok(Issued { certificate: params.signed_by(&key, &self.issuer)?.pem(), key: Secret::new(key.serialize_pem()) })
     }
 }

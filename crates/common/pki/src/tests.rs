@@ -57,6 +57,15 @@ fn the_key_selects_its_ca_in_a_bundle() {
     assert!(Authority::load((old.certificate + &new.certificate).as_bytes(), &new.key).is_ok());
 }
 
+/// The library's default is P-384, which makes every handshake many times more expensive.
+#[test]
+fn new_keys_use_p256() {
+    for issued in [Authority::generate("prod", NOW, DAY), authority().issue(&ANN, NOW)] {
+        let key = rcgen::KeyPair::from_pem(issued.expect("issued").key.expose_str().expect("PEM"));
+        assert_eq!(key.expect("a key").algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
+    }
+}
+
 #[test]
 fn fuzz_certificate() {
     let pem = authority().issue(&ANN, NOW).expect("issued").certificate;
