@@ -2,12 +2,14 @@
 
 use super::chain::{Chain, Provider, SigningKey};
 use super::{ENVIRONMENT, KeyCache, MOUNT};
+use bytes::Bytes;
+use http::{Request, Response, StatusCode};
 use reqsign_azure_storage::{
     ClientSecretCredentialProvider, Credential, EnvCredentialProvider, ImdsCredentialProvider,
     WorkloadIdentityCredentialProvider,
 };
 use reqsign_core::time::Timestamp;
-use reqsign_core::{Context, Error, ProvideCredential, Result};
+use reqsign_core::{Context, Error, HttpSend, ProvideCredential, Result};
 use std::sync::Arc;
 
 const METADATA_ENDPOINT: &str = "http://169.254.169.254/metadata/identity/oauth2/token";
@@ -22,13 +24,14 @@ pub fn azure(context: Context, key: Option<Credential>) -> Arc<KeyCache<Credenti
         None => vec![
             Provider::new(ENVIRONMENT, EnvCredentialProvider::new())
                 .configured_by(&["AZURE_STORAGE_ACCOUNT_KEY", "AZURE_STORAGE_SAS_TOKEN"]),
-            Provider::new("client secret", Retryable(ClientSecretCredentialProvider::new()))
+            Provider::new("client secret", ClientSecretCredentialProvider::new())
                 .configured_by(&["AZURE_CLIENT_SECRET"]),
-            Provider::new("workload identity", Retryable(WorkloadIdentityCredentialProvider::new()))
+            Provider::new("workload identity", WorkloadIdentityCredentialProvider::new())
                 .configured_by(&["AZURE_FEDERATED_TOKEN_FILE"]),
-            Provider::new("managed identity", Retryable(ManagedIdentity)).probed(),
+            Provider::new("managed identity", ManagedIdentity).probed(),
         ],
     };
+    let context = context.clone().with_http_send(TokenService(context));
     KeyCache::new(context, Chain::new(providers), Timestamp::now)
 }
 
@@ -60,19 +63,18 @@ impl ProvideCredential for ManagedIdentity {
     }
 }
 
-/// Marks the failure of a token service as retryable if it is throttled, restarting or broken.
+/// Returns a retryable error if the token service is throttled, restarting or broken. reqsign would blame the credential.
 #[derive(Debug)]
-struct Retryable<P>(P);
+struct TokenService(Context);
 
-impl<P: ProvideCredential<Credential = Credential>> ProvideCredential for Retryable<P> {
-    type Credential = Credential;
-
-    async fn provide_credential(&self, context: &Context) -> Result<Option<Credential>> {
-        self.0.provide_credential(context).await.map_err(|error| {
-            let status = error.context().iter().find_map(|entry| entry.strip_prefix("http_status: ")).unwrap_or("");
-            let is_transient = ["410", "429", "5"].iter().any(|start| status.starts_with(start));
-            if is_transient { error.set_retryable(true) } else { error }
-        })
+impl HttpSend for TokenService {
+    async fn http_send(&self, request: Request<Bytes>) -> Result<Response<Bytes>> {
+        let response = self.0.http_send(request).await?;
+        let status = response.status();
+        if status.is_server_error() || [StatusCode::GONE, StatusCode::TOO_MANY_REQUESTS].contains(&status) {
+            return Err(Error::unexpected(format!("the token service responded with {status}")).set_retryable(true));
+        }
+        Ok(response)
     }
 }
 
