@@ -334,10 +334,10 @@ impl Workers {
     }
 
     fn build_list(&self, members: Vec<WorkerStatus>, labels: Labels) -> Arc<LiveWorkers> {
-        let newest = self.newest_list.get_or_init(Arc::default);
-        let previous = newest.lock().clone();
-        let live = Arc::new(LiveWorkers::new(members, previous.as_deref()).with_zones(labels, self.zone()));
-        *newest.lock() = Some(Arc::clone(&live));
+        // Holding the lock keeps users that refresh at the same time from each building a ring.
+        let mut newest = self.newest_list.get_or_init(Arc::default).lock();
+        let live = Arc::new(LiveWorkers::new(members, newest.as_deref()).with_zones(labels, self.zone()));
+        *newest = Some(Arc::clone(&live));
         live
     }
 
