@@ -94,10 +94,14 @@ class Checker:
         self._check_lookup(path, key, content, lambda version: version.content == content)
         current = self.current(key)
         if content == current.content:
-            self._guards.pop((path, key), None)
-            self._refused_at.pop((path, key), None)
+            self.end_guard(path, key)
         elif path.guarded_changes and content is not None and current.content is not None:
             self._guards[path, key] = current
+
+    def end_guard(self, path, key):
+        """Notes that the client has read or copied the current version."""
+        self._guards.pop((path, key), None)
+        self._refused_at.pop((path, key), None)
 
     def check_status(self, path, key, status):
         self._check_lookup(path, key, status, lambda version: version.matches(status))

@@ -90,6 +90,7 @@ class Lake:
                 expected.pop(target, None)
             case "copy":
                 expected[target] = expected.get(source)
+                self.checker.end_guard(path, source)
             case "move":
                 expected[target] = expected.pop(source, None)
         self.checker.check_bucket(expected, moved=source if action == "move" else None)

@@ -76,6 +76,16 @@ def test_uncached_reads_follow_an_outside_overwrite(fs, bucket):
     assert caught.value.errno == errno.ESTALE
 
 
+def test_a_copy_after_an_outdated_read_saves_the_current_version_and_allows_the_delete(fs, bucket):
+    bucket.put("file", b"old")
+    assert fs.cat("/data/file") == b"old"
+    bucket.put("file", b"newer")
+    assert fs.cat("/data/file") == b"old"
+    fs.cp_file("/data/file", "/data/copy")
+    fs.rm_file("/data/file")
+    assert bucket.contents() == {"copy": b"newer"}
+
+
 def test_a_move_to_another_namespace_copies_the_current_version(fs, bucket):
     bucket.put("tree/a/file", b"old")
     assert fs.cat("/data/tree/a/file") == b"old"
