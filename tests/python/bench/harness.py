@@ -139,6 +139,25 @@ class Run:
         return Path(self.cleanup.enter_context(tempfile.TemporaryDirectory(prefix="goosefs-", dir=parent)))
 
 
+def disk_bytes(directory: Path) -> int:
+    """Lists all files before it measures any, so that it does not count both a victim and its replacement."""
+    paths = [os.path.join(parent, name) for parent, _, names in os.walk(directory) for name in names]
+    total = 0
+    for path in paths:
+        with contextlib.suppress(FileNotFoundError):
+            total += os.lstat(path).st_blocks * 512
+    return total
+
+
+def selected_systems(systems: Mapping[str, T]) -> list[T]:
+    """Returns the systems that $GOOSEFS_BENCH_SYSTEMS names, or all of them."""
+    known = {name.lower(): system for name, system in systems.items()}
+    names = (os.environ.get("GOOSEFS_BENCH_SYSTEMS") or ",".join(known)).lower().split(",")
+    if unknown := set(names) - set(known):
+        sys.exit(f"unknown system in GOOSEFS_BENCH_SYSTEMS: {', '.join(unknown)}; choose from {', '.join(known)}")
+    return [system for name, system in known.items() if name in names]
+
+
 def timed(work: Callable[[], T]) -> tuple[float, T]:
     """Returns the seconds that `work` took, and its result."""
     start = time.perf_counter()

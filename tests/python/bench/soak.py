@@ -197,13 +197,7 @@ def disk_gauges(cluster: SplitCluster) -> list[Gauge]:
 
 
 def disk_mib(directory: Path) -> float:
-    total = 0
-    for parent, _, names in os.walk(directory):
-        for name in names:
-            # The servers delete files during the walk.
-            with contextlib.suppress(FileNotFoundError):
-                total += os.lstat(f"{parent}/{name}").st_blocks * 512
-    return total / MIB
+    return harness.disk_bytes(directory) / MIB
 
 
 if __name__ == "__main__":

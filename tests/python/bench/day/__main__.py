@@ -2,7 +2,6 @@
 
 import contextlib
 import multiprocessing
-import os
 import sys
 import time
 from collections.abc import Iterator
@@ -17,12 +16,10 @@ from bench.day.plan import PAGE_CACHE_BYTES, PERIOD_SECONDS, Plan
 from bench.day.store import Store
 from bench.day.systems import SYSTEMS, Access
 from bench.disk import memory_group
-from bench.driver import MIB
 from bench.harness import Figure, Run
 from bench.peers import queries
 from bench.peers.comparison import isolate_network
 from bench.peers.system import CacheConfig
-from bench.soak import disk_mib
 from spark.session import spark_session
 
 LOADERS = 4
@@ -33,18 +30,10 @@ DAY_TIMEOUT_SECONDS = 900
 
 def main() -> None:
     options = harness.parse_options(["day"])
-    names = selected_systems()
+    names = harness.selected_systems({name: name for name in SYSTEMS})
     harness.exit_on_signals()
     queries.install()
     harness.report(compare(names, Plan(options.shrink), options.dir), options.output)
-
-
-def selected_systems() -> list[str]:
-    known = {name.lower(): name for name in SYSTEMS}
-    names = (os.environ.get("GOOSEFS_BENCH_SYSTEMS") or ",".join(known)).lower().split(",")
-    if unknown := set(names) - set(known):
-        sys.exit(f"unknown system in GOOSEFS_BENCH_SYSTEMS: {', '.join(unknown)}; choose from {', '.join(known)}")
-    return [known[name] for name in names]
 
 
 def compare(names: list[str], plan: Plan, directory: Path | None) -> Iterator[Figure]:
@@ -106,7 +95,7 @@ def run_periods(name: str, plan: Plan, jobs: Jobs, access: Access) -> list[int]:
         if time.monotonic() > started_at + DAY_TIMEOUT_SECONDS:
             raise TimeoutError(f"only {number} of {len(plan.periods)} periods ended in {DAY_TIMEOUT_SECONDS} s")
         if access.cache_directory:
-            cache_bytes.append(round(disk_mib(access.cache_directory) * MIB))
+            cache_bytes.append(harness.disk_bytes(access.cache_directory))
         jobs.run_period(period, started_at + number * PERIOD_SECONDS)
         print(f"  {name}: period {number + 1} ended after {time.monotonic() - started_at:.0f} s", file=sys.stderr)
     sleep_until(started_at + len(plan.periods) * PERIOD_SECONDS)

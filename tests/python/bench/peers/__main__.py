@@ -6,7 +6,6 @@ The full-cache rows run last, and write `peers-full.*` or `peers-full-trial.*`.
 """
 
 import contextlib
-import os
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -37,7 +36,7 @@ def main() -> None:
     known = [*ROWS, *TRACES]
     options = harness.parse_options(known)
     names = options.row or known
-    systems = selected_systems()
+    systems = harness.selected_systems({system.name: system for system in SYSTEMS})
     is_trial = options.shrink != 1 or systems != SYSTEMS
 
     harness.exit_on_signals()
@@ -65,14 +64,6 @@ def results_path(stem: str, is_trial: bool) -> Path:
     if is_trial:
         path.unlink(missing_ok=True)
     return path
-
-
-def selected_systems() -> list[type[System]]:
-    known = {system.name.lower(): system for system in SYSTEMS}
-    names = (os.environ.get("GOOSEFS_BENCH_SYSTEMS") or ",".join(known)).lower().split(",")
-    if unknown := set(names) - set(known):
-        sys.exit(f"unknown system in GOOSEFS_BENCH_SYSTEMS: {', '.join(unknown)}; choose from {', '.join(known)}")
-    return [system for name, system in known.items() if name in names]
 
 
 def full_cache_systems(systems: list[type[System]]) -> list[type[System]]:

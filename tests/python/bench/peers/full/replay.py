@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from bench.harness import RemoteStore, Run
+from bench.harness import RemoteStore, Run, disk_bytes
 from bench.peers.comparison import excusing_peers, start_system
 from bench.peers.full.counts import Count, Outcome
 from bench.peers.full.traces import FILE_BYTES, QUOTA_FILES, TRACES, DataSets, Trace
@@ -118,7 +118,7 @@ def replay(system: System, trace: Trace) -> Count:
     peak_bytes = 0
     for number, file in enumerate(trace.measured):
         if number % READS_PER_DISK_SAMPLE == 0:
-            peak_bytes = max(peak_bytes, _disk_bytes(system.cache_directory()))
+            peak_bytes = max(peak_bytes, disk_bytes(system.cache_directory()))
         _verify(mount, file)
     traffic = _traffic_until_idle(system.run.remote)
     return Count(system.name, _policy(type(system), system.cache), traffic["bytes"], traffic["requests"], peak_bytes)
@@ -151,13 +151,3 @@ def _traffic_until_idle(store: RemoteStore) -> collections.Counter[str]:
             return total
         total.update(bytes=traffic.down_bytes, requests=traffic.total_requests)
     raise TimeoutError(f"the store is still busy {MAX_IDLE_CHECKS * IDLE_SECONDS:.0f} s after the last read")
-
-
-def _disk_bytes(directory: Path) -> int:
-    """Lists all files before it measures any, so that it does not count both a victim and its replacement."""
-    paths = [os.path.join(parent, name) for parent, _, names in os.walk(directory) for name in names]
-    total = 0
-    for path in paths:
-        with contextlib.suppress(FileNotFoundError):
-            total += os.stat(path).st_blocks * 512
-    return total
