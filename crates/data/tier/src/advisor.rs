@@ -44,6 +44,8 @@ const WIDEN_HEADROOM: u64 = 4;
 const WINDOW_FACTOR: u64 = 8;
 /// Minimum length of a counting window, in reads.
 const MIN_WINDOW_READS: u64 = 10_000;
+/// A change by more than 1/N of the capacity is large. Other files on the cache's disk cause frequent small ones.
+const LARGE_RESIZE_DIVISOR: u64 = 8;
 
 /// The capacity of the real cache.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -208,8 +210,15 @@ impl Advisor {
         self.choice.mode
     }
 
-    /// Updates the capacity of the real cache.
+    /// Updates the capacity of the real cache. A large change discards the counts, which describe the old capacity.
     pub fn resize(&mut self, capacity: CacheCapacity) {
+        let old_bytes = self.capacity.capacity_bytes;
+        if old_bytes.abs_diff(capacity.capacity_bytes) > old_bytes / LARGE_RESIZE_DIVISOR {
+            while let Some(access) = self.recent.pop_front() {
+                self.simulate(&access);
+            }
+            self.counts.fill(Counts::new(&self.simulation));
+        }
         if self.capacity != capacity {
             self.capacity = capacity;
             self.simulations().for_each(|simulation| simulation.resize(capacity));

@@ -114,3 +114,19 @@ fn another_column_of_a_cached_block_is_no_hit_at_any_capacity() {
     assert_eq!(report.hit_bytes, report.read_bytes / 4);
     assert!(report.estimates.iter().all(|estimate| estimate.hit_bytes == report.hit_bytes), "{report:?}");
 }
+
+#[test]
+fn estimates_for_one_capacity_are_not_reported_for_another() {
+    let capacity =
+        |blocks| CacheCapacity { capacity_bytes: blocks * BLOCK_BYTES, kept_bytes: 0, watermarks: Watermarks::FULL };
+    let mut advisor = Advisor::new(&Settings::default(), capacity(64));
+    for number in 0..300 {
+        advisor.record(AccessEvent::whole(block(number % 100), AccessKind::Missed, BLOCK_BYTES));
+    }
+    advisor.resize(capacity(63));
+    assert_eq!(advisor.estimates().read_bytes, 300 * BLOCK_BYTES);
+    advisor.resize(capacity(256));
+    let report = advisor.estimates();
+    assert_eq!(report.reads, 0);
+    assert!(report.estimates.iter().all(|estimate| estimate.hit_bytes == 0));
+}
