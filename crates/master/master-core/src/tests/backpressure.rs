@@ -1,4 +1,4 @@
-//! Backpressure when metastore compaction stalls.
+//! A slow metastore: reads that wait for its disk, and backpressure when its compaction stalls.
 
 use super::*;
 use master_shared::level::{Level, Order};
