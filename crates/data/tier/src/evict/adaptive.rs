@@ -33,6 +33,8 @@ const SAME_USE_PASSES: u64 = 8;
 const REPEATS_PER_PASS: u64 = 4_096;
 /// A short while, and a small part of the cache, are both 1/N of the capacity.
 const MARGIN_DIVISOR: u64 = 16;
+/// While unread blocks take at most 1/N of the capacity, they may wait long for a reader, such as a query after an ETL job.
+const FEW_UNREAD_DIVISOR: u64 = 8;
 /// A block is stale once it has been idle for this percentage of the typical gap. In shuffled epochs, a live block waits
 /// for at most two epochs, and the typical gap is then one and a half.
 const STALE_GAP_PERCENT: u64 = 160;
@@ -230,10 +232,14 @@ impl Adaptive {
         let never_reused = pool.bytes.never_reused();
         let beyond_half = never_reused.saturating_sub(pool.bytes.total() / 2);
         let awaited_age = if self.now < self.awaited_until { self.awaited_age } else { 0 };
+        let awaited_since = self.now.saturating_sub(awaited_age.max(2 * pool.capacity_bytes / MARGIN_DIVISOR));
+        let has_few_unread = pool.bytes.of(Status::Unread) <= pool.capacity_bytes / FEW_UNREAD_DIVISOR;
+        let kept_age = if has_few_unread { pool.capacity_bytes } else { 0 };
         Rules {
             mode: self.mode,
             window_start: self.now.saturating_sub(self.window(pool)),
-            awaited_since: self.now.saturating_sub(awaited_age.max(2 * pool.capacity_bytes / MARGIN_DIVISOR)),
+            awaited_since,
+            kept_since: awaited_since.min(self.now.saturating_sub(kept_age)),
             excess_bytes: if self.mode == Mode::Open { 0 } else { beyond_half },
             is_repeating: self.returned_at > self.unknown_at + self.window(pool),
             is_loading: self.now < self.loading_until,

@@ -219,6 +219,34 @@ fn output_stays_for_the_next_job_although_the_input_is_larger() {
 }
 
 #[test]
+fn small_output_waits_for_a_late_reader_beside_a_hot_set_and_scans() {
+    let mut full = FullCache::new(Filler::Scanned);
+    let hot = full.data_set(80);
+    let fetched = full.train(|full| {
+        full.scan(200);
+        full.read(&hot.repeat(2));
+        let output = full.data_set(5);
+        full.put(&output, AccessKind::Written);
+        full.scan(70);
+        full.read(&output)
+    });
+    assert_eq!(fetched, 0.0);
+    assert_eq!(full.read(&hot), 0.0);
+}
+
+#[test]
+fn checkpoints_that_nobody_reads_cost_a_training_no_more_than_their_size() {
+    let mut full = FullCache::new(Filler::Scanned);
+    let data = full.data_set(200);
+    let fetched = full.train(|full| {
+        let checkpoint = full.data_set(10);
+        full.put(&checkpoint, AccessKind::Written);
+        full.read_shuffled(&data)
+    });
+    assert!(fetched <= 61.0, "{fetched:.1}%");
+}
+
+#[test]
 fn mode_follows_the_workload() {
     let mut full = FullCache::new(Filler::Scanned);
     let hot = full.data_set(80);

@@ -14,6 +14,8 @@ pub(crate) struct Rules {
     pub window_start: u64,
     /// Unread blocks that arrived at this time or later are expected to be read.
     pub awaited_since: u64,
+    /// Unread blocks that arrived at this time or later are protected like awaited ones, except from a load.
+    pub kept_since: u64,
     /// The bytes by which never-reused blocks exceed their share.
     pub excess_bytes: u64,
     /// Whether a load or a warming job is running.
@@ -71,7 +73,7 @@ impl Queues {
 
     /// Returns all blocks in eviction order. `bytes` returns the size of a block.
     pub fn victims(&self, rules: Rules, bytes: impl Fn(BlockId) -> u64) -> impl Iterator<Item = (Urgency, BlockId)> {
-        let Rules { mode, window_start, awaited_since, mut excess_bytes, is_loading, is_repeating } = rules;
+        let Rules { mode, window_start, awaited_since, kept_since, mut excess_bytes, is_loading, is_repeating } = rules;
         // Rejected blocks form a stack. If there is space for more of them, the lower ones stay until they are reused.
         let stack_end = if mode == Mode::Open { 0 } else { window_start };
         let mut rejected = self.range(Status::Rejected, 0..stack_end).rev();
@@ -79,16 +81,17 @@ impl Queues {
         let is_second_pass = is_repeating && !is_loading && (excess_bytes > 0 || mode == Mode::Selective);
         let first_pass_end = if is_second_pass { window_start } else { 0 };
         let mut first_pass = self.range(Status::New, 0..first_pass_end).rev();
+        let unread_since = if is_loading { awaited_since } else { kept_since };
         let mut cold = Merged::new([
             self.range(Status::New, first_pass_end..window_start),
             self.range(Status::Rejected, stack_end..window_start),
-            self.range(Status::Unread, 0..awaited_since),
+            self.range(Status::Unread, 0..unread_since),
             self.range(Status::Passing, 0..awaited_since),
         ]);
         let mut protected = Merged::new([
             self.range(Status::New, window_start..u64::MAX),
             self.range(Status::Rejected, window_start..u64::MAX),
-            self.range(Status::Unread, awaited_since..u64::MAX),
+            self.range(Status::Unread, unread_since..u64::MAX),
             self.range(Status::Passing, awaited_since..u64::MAX),
         ]);
         let mut reused = Merged::new([self.range(Status::Reused, 0..u64::MAX)]);
