@@ -40,15 +40,15 @@ where
     let mut messages = Messages::new(request.into_body(), MAX_MESSAGE_BYTES);
     let tasks = service.tasks.clone();
     tasks.spawn(async move {
-        let status = match run_stream(&service, caller, &mut messages, &mut replies).await {
-            Ok(()) => Status::ok(""),
+        match run_stream(&service, caller, &mut messages, &mut replies).await {
+            Ok(()) => replies.finish(Status::ok("")).await,
             Err(error) => {
                 tracing::debug!(error = %error.sentence(), "write stream ended without a commit");
-                status_of(&error)
+                replies.finish(status_of(&error)).await;
+                // A shutdown waits for the stream's task, but must not wait for this one.
+                tokio::spawn(messages.drain_for(FAILED_STREAM_LINGER));
             }
-        };
-        replies.finish(status).await;
-        tokio::spawn(messages.drain_for(FAILED_STREAM_LINGER));
+        }
     });
     response.await
 }
