@@ -98,8 +98,9 @@ fn small_cache(total: &Activity, estimates: Advice) -> Option<Diagnosis> {
             larger.hit_ratio * 100.0,
             estimates.current * 100.0
         ),
-        remedy: "Add workers, or restart `goosefs mount` with a larger --cache-size, or raise \
-                 goosefs.worker.tieredstore.level0.dirs.quota in the workers' site file and apply it:"
+        remedy: "If the cache's disk is full, free some space on it. Otherwise add workers, or restart \
+                 `goosefs mount` with a larger --cache-size, or raise goosefs.worker.tieredstore.level0.dirs.quota in \
+                 the workers' site file and apply it:"
             .to_owned(),
         command: "goosefs fsadmin reloadWorker".to_owned(),
     })
