@@ -355,6 +355,21 @@ def test_cache_commands_take_local_paths_and_store_uris(user, uri, shared, proxy
     eventually(lambda: cached_bytes(user, "mnt/d") == 0)
 
 
+def test_loads_follow_an_outside_writer(user, uri, bucket, proxy):
+    bucket.put_many({"prefix/d/deleted": b"old", "prefix/d/replaced": b"old"})
+    mount = user.mount(uri, "--freshness", "1h")
+    user.cli("fs", "loadMetadata", "-R", "mnt")
+    bucket.delete("prefix/d/deleted")
+    bucket.put("prefix/d/replaced", DATA)
+    loaded = json.loads(user.cli("fs", "load", "--json", "mnt/d"))
+    assert (loaded["files"], loaded["bytes"], loaded["failed"]) == (2, 2 * len(DATA), [])
+    assert is_served_from_cache(mount / "d/replaced", proxy)
+
+    bucket.put("prefix/d/added", b"new")
+    user.cli("fs", "loadMetadata", "-R", "-F", "mnt")
+    assert sorted(os.listdir(mount / "d")) == ["added", "f", "replaced"]
+
+
 def test_a_cluster_is_mounted_and_found_through_its_mount(user, uri, cluster):
     source = f"gfs://{cluster.address}/data/prefix"
     assert "do not apply to a cluster" in user.refusal("mount", source, "mnt", "--cache-size", "1GB")

@@ -255,6 +255,9 @@ async fn load(
         if is_missing(&file) {
             let workers = fs.place_load(&file, &mut *budget.lock().await).await?;
             if let Err(error) = fs.load_onto(&file, &workers, |block| bar.inc(block.bytes)).await {
+                if !roots.contains(&file.path) && is_deleted_in_store(fs, &file, &error).await {
+                    return Ok((file, Ok(None)));
+                }
                 return Ok((file, Err(types::sentence(&error))));
             }
         }
@@ -264,8 +267,8 @@ async fn load(
     let mut loads = pin!(loads.buffer_unordered(MAX_CONCURRENT_FILES));
     while let Some((file, outcome)) = loads.try_next().await? {
         match outcome {
-            Ok(()) if is_missing(&file) => loaded.add(&file),
-            Ok(()) => {}
+            Ok(Some(current)) if is_missing(&file) => loaded.add(&current),
+            Ok(_) => {}
             Err(reason) => failed.push((file.path, reason)),
         }
     }
@@ -273,13 +276,22 @@ async fn load(
     Ok((loaded, failed))
 }
 
+/// Returns whether a load failed only because the listing was older than the deletion of the file's object.
+async fn is_deleted_in_store(fs: &FileSystem, file: &FileStatus, error: &client::Error) -> bool {
+    // The worker that missed the object has refreshed the master before it responded.
+    (error.is_stale() || error.kind() == ErrorKind::NotFound) && matches!(fs.find(&file.path).await, Ok(None))
+}
+
 /// Makes the master record a file's headers, so that the S3 gateway can serve the file without the store. It
 /// also checks the caller's permission, which no worker does for a file that is already cached.
-async fn load_headers(fs: &FileSystem, file: &FileStatus) -> client::files::Result<()> {
+///
+/// Returns the current status, because the load may have found a newer version. Returns `None` if the file is gone.
+async fn load_headers(fs: &FileSystem, file: &FileStatus) -> client::files::Result<Option<FileStatus>> {
     let lookup = Lookup { freshness: Some(Freshness::KNOWN), headers: true, access: Some(Right::READ) };
     match fs.files().entry_with(&file.path, lookup).await {
-        // The file is gone, or the master runs a release that keeps no headers.
-        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Unimplemented) => Ok(()),
-        found => found.map(drop),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        // The master runs a release that keeps no headers.
+        Err(error) if error.kind() == ErrorKind::Unimplemented => Ok(Some(file.clone())),
+        found => found.map(|entry| Some(entry.status)),
     }
 }

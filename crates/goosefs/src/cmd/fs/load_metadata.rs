@@ -2,10 +2,12 @@
 
 use super::unreadable::Unreadable;
 use super::walk;
-use crate::cmd::{CommandResult, Context, PathArg};
+use crate::cmd::place::{self, Match, Place};
+use crate::cmd::{CommandResult, Context};
 use crate::progress;
 use client::{FileSystem, Freshness};
 use futures::TryStreamExt;
+use std::process::ExitCode;
 use std::time::Instant;
 use types::{ErrorKind, GfsPath, LoadMetadata};
 
@@ -14,8 +16,8 @@ use types::{ErrorKind, GfsPath, LoadMetadata};
     after_help = "Examples:\n  goosefs fs loadMetadata /data\n  goosefs fs loadMetadata -R -F /data    refresh a whole tree"
 )]
 pub struct Args {
-    #[arg(value_name = "PATH")]
-    pub(super) path: PathArg,
+    #[arg(value_name = "PATH", help = place::HELP)]
+    path: Place,
     /// Load subdirectories recursively
     #[arg(short = 'R', long, short_alias = 'r')]
     recursive: bool,
@@ -25,16 +27,25 @@ pub struct Args {
 }
 
 pub async fn run(args: &Args, context: &Context) -> CommandResult {
-    let fs = context.connect_at(&[&args.path]).await?;
+    let mut code = ExitCode::SUCCESS;
+    for Match { fs, path } in place::expand(std::slice::from_ref(&args.path), context).await? {
+        if crate::exit_code(load_tree(args, &fs, &path).await) != ExitCode::SUCCESS {
+            code = ExitCode::FAILURE;
+        }
+    }
+    Ok(code)
+}
+
+async fn load_tree(args: &Args, fs: &FileSystem, root: &GfsPath) -> CommandResult {
     let start = Instant::now();
     let freshness =
         || if args.force { walk::since(start) } else { Freshness { load: LoadMetadata::Once, sync_interval: None } };
     let bar = progress::counter("directories loaded");
-    let mut pending: Vec<GfsPath> = vec![args.path.path.clone()];
+    let mut pending: Vec<GfsPath> = vec![root.clone()];
     let unreadable = Unreadable::default();
     while let Some(directory) = pending.pop() {
-        let subdirectories = match load(&fs, &directory, freshness(), args.recursive).await {
-            Err(error) if error.kind() == ErrorKind::NotFound && directory != args.path.path => None,
+        let subdirectories = match load(fs, &directory, freshness(), args.recursive).await {
+            Err(error) if error.kind() == ErrorKind::NotFound && directory != *root => None,
             result => unreadable.tolerate(result)?,
         };
         if let Some(subdirectories) = subdirectories {
@@ -45,7 +56,7 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
     }
     let loaded = bar.position();
     bar.finish_and_clear();
-    println!("{} is loaded: {loaded} {}", args.path.path, if loaded == 1 { "directory" } else { "directories" });
+    println!("{root} is loaded: {loaded} {}", if loaded == 1 { "directory" } else { "directories" });
     Ok(unreadable.exit_code())
 }
 

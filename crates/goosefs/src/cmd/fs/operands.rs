@@ -76,7 +76,6 @@ impl Command {
             Command::Chmod(args) => Operands::One(&mut args.path),
             Command::Chown(args) => Operands::One(&mut args.path),
             Command::Head(args) => Operands::One(&mut args.path),
-            Command::LoadMetadata(args) => Operands::One(&mut args.path),
             Command::Location(args) => Operands::One(&mut args.path),
             Command::SetReplication(args) => Operands::One(&mut args.path),
             Command::Stat(args) => Operands::One(&mut args.path),
@@ -105,7 +104,7 @@ impl Command {
             | Command::Ls(_)
             | Command::Verify(_) => Operands::Unchanged,
             // These commands first find the cluster of each path.
-            Command::Free(_) | Command::Pin(_) | Command::Unpin(_) => Operands::Unchanged,
+            Command::Free(_) | Command::LoadMetadata(_) | Command::Pin(_) | Command::Unpin(_) => Operands::Unchanged,
             // One job has one source.
             Command::DistributedCp(_) | Command::DistributedMv(_) => Operands::Unchanged,
             // These commands take their path literally: a sync point may outlive its directory.
