@@ -9,7 +9,7 @@ from collections.abc import Iterable
 
 from full_cache.cache import Cache
 from full_cache.data import File
-from fuse.mount import Mount
+from fuse.mount import Mount, read_and_drop_pages
 from s3.gateway import Endpoint, proxy_process, read
 from spark.connectors import accelerated
 from spark.gateway import Job, Jvm
@@ -62,11 +62,8 @@ class Mounted(Reader):
         if directory not in self._listed:
             os.listdir(self._mount / directory)
             self._listed.add(directory)
-        with open(self._mount / file.key, "rb") as stream:
-            data = stream.read()
-            # Otherwise the kernel would serve the next pass, which it cannot do for a data set of real size.
-            os.posix_fadvise(stream.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-        return zlib.crc32(data)
+        # The kernel could not serve the next pass over a data set of real size.
+        return zlib.crc32(read_and_drop_pages(self._mount / file.key))
 
 
 class Jar(Reader):

@@ -31,6 +31,14 @@ def why_unavailable():
     return None if shutil.which("fusermount3") else "fusermount3 is not installed"
 
 
+def read_and_drop_pages(path: Path) -> bytes:
+    """Reads a file of a mount, and keeps the kernel's page cache from serving the next read."""
+    with open(path, "rb") as file:
+        data = file.read()
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+    return data
+
+
 class Mount:
     """Mounts `root` of a cluster at `path` inside a `with` block. `mount / name` is a path in it.
 

@@ -1,6 +1,5 @@
 """Cold small files are fetched ahead of a program that reads them through a mount."""
 
-import os
 import random
 import subprocess
 import tarfile
@@ -8,6 +7,7 @@ import tarfile
 import pytest
 
 from conftest import eventually
+from fuse.mount import read_and_drop_pages
 from fuse.test_dense_reads import worker_metric
 from jobs.conftest import fetched
 from jobs.test_warming import MISSES, completed
@@ -56,9 +56,7 @@ def test_freed_files_are_fetched_again_only_if_the_kernel_lacks_them(
 
 def test_a_later_epoch_reads_evicted_files_that_were_overwritten_outside(files, cluster, mount, bucket):
     for key in files:
-        with open(mount / key, "rb") as file:
-            file.read()
-            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        read_and_drop_pages(mount / key)
     free(cluster, files)
     eventually(lambda: "100%" not in cluster.cli("fs", "ls", "-R", "/data/t"), 60)
     replaced = {key: b"a longer version" for key in list(files)[::4]}

@@ -15,6 +15,7 @@ from bench.driver import Driver, cpu_seconds, peak_bytes
 from bench.harness import Run
 from bench.peers.results import Sample
 from bench.peers.warm_up import Budget, Compilers
+from fuse.mount import read_and_drop_pages
 from s3.gateway import Endpoint
 from stores.s3 import ACCESS_KEY, SECRET_KEY
 
@@ -186,14 +187,6 @@ class System(abc.ABC):
 
     def mount_client(self, path: Path, servers: list[int]) -> Client:
         return Client(self, self.driver(path), servers, mount=path)
-
-
-def read_and_drop_pages(path: Path) -> bytes:
-    """Reads a file of a mount, and keeps the kernel's page cache from serving the next read."""
-    with open(path, "rb") as file:
-        data = file.read()
-        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-    return data
 
 
 def new_path() -> str:

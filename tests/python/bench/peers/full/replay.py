@@ -13,8 +13,9 @@ from bench.harness import RemoteStore, Run, disk_bytes
 from bench.peers.comparison import excusing_peers, start_system
 from bench.peers.full.counts import Count, Outcome
 from bench.peers.full.traces import FILE_BYTES, QUOTA_FILES, TRACES, DataSets, Trace
-from bench.peers.system import CacheConfig, System, new_path, read_and_drop_pages
+from bench.peers.system import CacheConfig, System, new_path
 from full_cache.data import File, total_bytes
+from fuse.mount import read_and_drop_pages
 
 UPLOADS_IN_FLIGHT = 16
 READS_PER_DISK_SAMPLE = 13
