@@ -33,8 +33,10 @@ def test_a_running_pod_and_the_metadata_survive_an_upgrade_from_the_released_cha
         before = release.permissions("/data")
         assert before[:2] == ["drwxr-xr-x", "alice"]
 
+        # A new release has a new tag. Without one, a pod whose template is unchanged would not be replaced.
+        rig.tag(rig.goosefs_image(), "localhost/goosefs:next")
         release.chart = CHART
-        release.upgrade()
+        release.upgrade({"image": {"tag": "next"}})
         release.kubectl("wait", "--for=delete", "pod", *mounts, TIMEOUT)
         workload.check()
         assert release.get("secret", f"{release.name}-cluster-key")["data"] == key
