@@ -84,8 +84,9 @@ impl Master {
     /// Creates a master and its key file.
     pub fn new(key_file: &Path, uri: &str) -> Arc<Master> {
         let key = ClusterKey::create(key_file).expect("a new key file");
-        let state =
-            State { cluster: 0xC1, incarnation: 1, uri: uri.to_owned(), permission_ttl_ms: 60_000, ..State::default() };
+        // A permission outlasts any test that does not shorten it.
+        let permission_ttl_ms = 3_600_000;
+        let state = State { cluster: 0xC1, incarnation: 1, uri: uri.to_owned(), permission_ttl_ms, ..State::default() };
         Arc::new(Master { state: Mutex::new(state), token: key.token(), handshakes: Mutex::default() })
     }
 
