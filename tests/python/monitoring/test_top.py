@@ -9,7 +9,7 @@ import subprocess
 
 import pytest
 
-from conftest import eventually, get
+from conftest import Group, eventually, get
 from fuse.mount import Mount, why_unavailable
 from monitoring.activity import MIB, SOURCES, await_row, top
 from package.staging import stage
@@ -128,10 +128,35 @@ def test_a_mount_shows_its_own_traffic_and_notices_an_outage(cluster, fs, bucket
         eventually(lambda: status()["state"] == "running")
 
 
+def read_and_await_the_count(group):
+    assert len(group.run("fs", "cat", "/f")) == MIB
+    eventually(lambda: sum(sources(json.loads(group.run("top", "--json"))["total"]).values()) == MIB)
+
+
 @pytest.mark.full
 def test_a_new_leader_counts_the_reads_after_a_failover(group):
     (group.directory / "ufs/f").write_bytes(DATA)
     group.kill(group.leader())
     group.leader()
-    assert len(group.run("fs", "cat", "/f")) == MIB
-    eventually(lambda: sum(sources(json.loads(group.run("top", "--json"))["total"]).values()) == MIB)
+    read_and_await_the_count(group)
+
+
+class GroupWithRareHeartbeats(Group):
+    """A failover and a read both fit between two heartbeats."""
+
+    def settings(self, home):
+        return super().settings(home) | {"goosefs.master.worker.heartbeat.interval": "5s"}
+
+
+@pytest.mark.full
+def test_reads_that_were_reported_to_a_dead_leader_reach_its_successor(tmp_path):
+    group = GroupWithRareHeartbeats(tmp_path)
+    (group.directory / "ufs/f").write_bytes(DATA)
+    try:
+        group.start()
+        read_and_await_the_count(group)
+        group.kill(group.leader())
+        group.leader()
+        read_and_await_the_count(group)
+    finally:
+        group.stop()

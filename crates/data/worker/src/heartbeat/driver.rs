@@ -25,6 +25,7 @@ use crate::under_store::probes::StoreProber;
 use crate::write::completing::CompletingStreams;
 use crate::write::open_streams::OpenStreams;
 use parking_lot::Mutex;
+use proto::admin::WorkerActivity;
 use proto::internal::{HeartbeatRequest, HeartbeatResponse, ReportUploadsRequest};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -125,8 +126,10 @@ struct HeartbeatState {
     receipt: Option<Receipt>,
     /// The version of the mount table that this master announced last.
     mounts_version: Arc<AtomicU64>,
-    /// Whether this master led when it last responded.
+    /// Whether this master responded to the last heartbeat as the leader.
     leads: Arc<AtomicBool>,
+    /// The last activity that was sent to this master. It goes to the next leader if this one stops leading.
+    sent_activity: Option<WorkerActivity>,
 }
 
 impl Driver {
@@ -375,7 +378,9 @@ impl Driver {
         let (link, worker) = (Arc::clone(&self.links[master.0]), request.worker);
         self.spawn_action(Some(master), async move {
             let started = components.clock.monotonic();
-            let response = match link.heartbeat(request).await {
+            let result = link.heartbeat(request).await;
+            leads.store(result.as_ref().is_ok_and(|response| response.usage_recorded), Ordering::Relaxed);
+            let response = match result {
                 Ok(response) => response,
                 Err(_) if link.has_left() => return Event::HeartbeatFailed { sequence, kind: ErrorKind::NotFound },
                 Err(error) => {
@@ -385,7 +390,6 @@ impl Driver {
                     return Event::HeartbeatFailed { sequence, kind: error.kind() };
                 }
             };
-            leads.store(response.usage_recorded, Ordering::Relaxed);
             components.metrics.heartbeats.inc();
             components.metrics.heartbeat_seconds.record(components.clock.monotonic() - started);
             if let Some(receipt) = receipt.filter(|_| response.usage_recorded) {
@@ -425,13 +429,14 @@ impl Driver {
 
     /// Builds the full request for a heartbeat. For a retry, returns the request that was sent before.
     fn heartbeat_request(&mut self, master: MasterIndex, heartbeat: Heartbeat) -> HeartbeatRequest {
-        let state = &mut self.heartbeats[master.0];
-        if let Some(pending) = &state.pending_request
+        if let Some(pending) = &self.heartbeats[master.0].pending_request
             && pending.epoch == heartbeat.epoch.0
             && pending.sequence == heartbeat.sequence
         {
             return pending.clone();
         }
+        let activity = self.activity_for(master);
+        let state = &mut self.heartbeats[master.0];
         let components = &self.components;
         state.pending_counters = components.metrics.counters().into_iter().collect();
         let counter_deltas = state.pending_counters.iter().filter_map(|(name, value)| {
@@ -443,7 +448,6 @@ impl Driver {
             self.usage.lock().report(components.clock.monotonic(), &components.store, &components.metrics);
         let cross_zone_bytes = self.usage.lock().cross_zone_bytes(&receipt);
         state.receipt = Some(receipt);
-        let reports_activity = components.activity.is_enabled() && state.leads.load(Ordering::Relaxed);
         let gauge_to_wire = |value: i64| u32::try_from(value).unwrap_or(0);
         let request = HeartbeatRequest {
             worker: heartbeat.worker.0,
@@ -467,7 +471,7 @@ impl Driver {
             written_bytes: components.metrics.write_bytes.get(),
             problems: components.store.problems(),
             hot_blocks: components.hot_blocks.latest(),
-            activity: reports_activity.then(|| components.activity.take_report(&components.mounts)),
+            activity,
             quirks: components.mounts.unrecorded_quirks(),
             store_probes: Some(components.prober.report()),
             open_writes: components.open_streams.containers(),
@@ -475,6 +479,19 @@ impl Driver {
         };
         state.pending_request = Some(request.clone());
         request
+    }
+
+    /// Returns the activity to report if `master` leads. A report that a former leader missed comes first.
+    fn activity_for(&mut self, master: MasterIndex) -> Option<WorkerActivity> {
+        let components = &self.components;
+        if !components.activity.is_enabled() || !self.heartbeats[master.0].leads.load(Ordering::Relaxed) {
+            return None;
+        }
+        let mut followers = self.heartbeats.iter_mut().filter(|state| !state.leads.load(Ordering::Relaxed));
+        let missed = followers.find_map(|state| state.sent_activity.take());
+        let report = missed.unwrap_or_else(|| components.activity.take_report(&components.mounts));
+        self.heartbeats[master.0].sent_activity = Some(report.clone());
+        Some(report)
     }
 }
 
