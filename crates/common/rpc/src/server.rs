@@ -277,7 +277,8 @@ impl Server {
                 // Give tasks woken by other threads the same priority as socket events. By default, a busy runtime
                 // checks for them only once in 31 polls.
                 .global_queue_interval(2)
-                .on_thread_park(move || idle_monitor.record_idle())
+                // The thread is idle until it wakes. Otherwise its sleep would count as queueing delay.
+                .on_thread_unpark(move || idle_monitor.record_idle())
                 .thread_name(format!("rpc-{index}-io"))
                 .build()
                 .map_err(start_error)?;
