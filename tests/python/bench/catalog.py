@@ -19,7 +19,7 @@ class Part:
 
 
 PARTS = {
-    "peers": Part("Alluxio, JuiceFS, MinIO and rclone beside GooseFS; 26 minutes", needs=["peers", "hadoop"]),
+    "peers": Part("Alluxio, JuiceFS, MinIO and rclone beside GooseFS; 40 minutes", needs=["peers", "hadoop"]),
     "day": Part("Mixed work in a full cache, beside no cache and peers; 27 minutes", needs=["peers", "hadoop"]),
     "models": Part("Cold loads of a model file, against a parallel download"),
     "checkpoints": Part("Checkpoints on a mount, against a direct upload", needs=["hadoop"]),
