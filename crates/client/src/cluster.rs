@@ -6,6 +6,7 @@ pub(crate) mod master;
 pub(crate) mod master_transport;
 mod members;
 pub(crate) mod node;
+pub(crate) mod silence;
 pub(crate) mod tickets;
 pub(crate) mod workers;
 mod zones;

@@ -1,7 +1,7 @@
 //! Read and write streams to one worker.
 //!
 //! Streams use the native protocol if the worker supports it, and gRPC otherwise. Unary calls use gRPC. A dropped write
-//! is never mistaken for a finished one. Callers choose workers and retry.
+//! is never mistaken for a finished one. Callers choose workers, set deadlines and retry.
 
 mod abortable;
 mod grpc_read;
@@ -32,10 +32,8 @@ use rpc::Connection;
 pub use short_circuit::local_copy::{LocalCopy, VerifiedCopy};
 pub(crate) use short_circuit::{FdLease, PendingLease};
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::timeout;
 use tonic::Status;
-use types::{BlockId, ContainerId, ErrorKind, Mode};
+use types::{BlockId, ContainerId, Mode};
 
 /// Maximum size of a message from a worker. It leaves space for the largest allowed read chunk and its framing.
 const MAX_MESSAGE_BYTES: usize = 8 << 20;
@@ -65,7 +63,6 @@ pub(crate) struct ReadSpec {
 /// An open read. Dropping it cancels the read on the worker.
 pub(crate) struct ReadStream {
     protocol: ReadProtocol,
-    idle_timeout: Duration,
     has_begun: bool,
 }
 
@@ -77,12 +74,8 @@ enum ReadProtocol {
 
 impl ReadStream {
     /// Creates a native read. The request is sent by the first call of [`ReadStream::next`].
-    pub(crate) fn native(pooled: PooledConnection, spec: &ReadSpec, idle_timeout: Duration) -> ReadStream {
-        ReadStream {
-            protocol: ReadProtocol::Native(Box::new(NativeRead::new(pooled, spec))),
-            idle_timeout,
-            has_begun: false,
-        }
+    pub(crate) fn native(pooled: PooledConnection, spec: &ReadSpec) -> ReadStream {
+        ReadStream { protocol: ReadProtocol::Native(Box::new(NativeRead::new(pooled, spec))), has_begun: false }
     }
 
     /// Opens a gRPC read. `store` tells the worker where the under store has the block, if it does.
@@ -90,12 +83,9 @@ impl ReadStream {
         connection: Arc<Connection>,
         spec: &ReadSpec,
         store: Option<OpenUfsBlockOptions>,
-        idle_timeout: Duration,
     ) -> Result<ReadStream, Status> {
-        let opened = timeout(idle_timeout, GrpcRead::open(connection, spec, store))
-            .await
-            .map_err(|_| timed_out(idle_timeout))??;
-        Ok(ReadStream { protocol: ReadProtocol::Grpc(Box::new(opened)), idle_timeout, has_begun: false })
+        let opened = GrpcRead::open(connection, spec, store).await?;
+        Ok(ReadStream { protocol: ReadProtocol::Grpc(Box::new(opened)), has_begun: false })
     }
 
     /// Returns the gRPC connection, which the caller must report after a failure. Native connections replace
@@ -132,20 +122,13 @@ impl ReadStream {
     /// Returns the next chunk, which is never empty. Returns `None` at the end, or if the worker ended the stream
     /// early.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Status> {
-        let next = async {
-            match &mut self.protocol {
-                ReadProtocol::Native(read) => read.next().await,
-                ReadProtocol::Grpc(read) => read.next().await,
-            }
+        let received = match &mut self.protocol {
+            ReadProtocol::Native(read) => read.next().await,
+            ReadProtocol::Grpc(read) => read.next().await,
         };
-        let received = timeout(self.idle_timeout, next).await.map_err(|_| timed_out(self.idle_timeout))?;
         self.has_begun |= matches!(received, Ok(Some(_)));
         received
     }
-}
-
-fn timed_out(idle_timeout: Duration) -> Status {
-    rpc::transport_error(ErrorKind::Unavailable, format!("the worker did not respond for {} s", idle_timeout.as_secs()))
 }
 
 /// The destination of a write stream.
@@ -195,10 +178,19 @@ pub(crate) struct Chunk<'a> {
     pub crcs: &'a [u32],
 }
 
+/// The point up to which a flush waits.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Flush {
+    /// The worker has received everything sent.
+    Received,
+    /// No more data follows, and the commit will be brief because the under store has all that it can take before it.
+    /// Workers before 0.6.0, and gRPC streams, wait only as for `Received`.
+    BeforeCommit,
+}
+
 /// An open write. The worker discards the data unless [`WriteStream::finish`] commits it.
 pub(crate) struct WriteStream {
     protocol: WriteProtocol,
-    idle_timeout: Duration,
 }
 
 enum WriteProtocol {
@@ -208,12 +200,12 @@ enum WriteProtocol {
 
 impl WriteStream {
     /// Creates a native write. With either protocol, a later call reports whether the worker rejects `target`.
-    pub(crate) fn native(pooled: PooledConnection, target: &WriteTarget, idle_timeout: Duration) -> WriteStream {
-        WriteStream { protocol: WriteProtocol::Native(Box::new(NativeWrite::new(pooled, target))), idle_timeout }
+    pub(crate) fn native(pooled: PooledConnection, target: &WriteTarget) -> WriteStream {
+        WriteStream { protocol: WriteProtocol::Native(Box::new(NativeWrite::new(pooled, target))) }
     }
 
-    pub(crate) fn grpc(connection: Arc<Connection>, target: WriteTarget, idle_timeout: Duration) -> WriteStream {
-        WriteStream { protocol: WriteProtocol::Grpc(Box::new(GrpcWrite::new(connection, target))), idle_timeout }
+    pub(crate) fn grpc(connection: Arc<Connection>, target: WriteTarget) -> WriteStream {
+        WriteStream { protocol: WriteProtocol::Grpc(Box::new(GrpcWrite::new(connection, target))) }
     }
 
     /// See [`ReadStream::connection`].
@@ -238,35 +230,26 @@ impl WriteStream {
 
     /// Sends `chunk`, and waits while the worker is behind. Fails with the status that ended the stream.
     pub(crate) async fn send(&mut self, chunk: Chunk<'_>) -> Result<(), Status> {
-        let sent = async {
-            match &mut self.protocol {
-                WriteProtocol::Native(write) => write.send(chunk).await,
-                WriteProtocol::Grpc(write) => write.send(chunk.data).await,
-            }
-        };
-        timeout(self.idle_timeout, sent).await.map_err(|_| timed_out(self.idle_timeout))?
+        match &mut self.protocol {
+            WriteProtocol::Native(write) => write.send(chunk).await,
+            WriteProtocol::Grpc(write) => write.send(chunk.data).await,
+        }
     }
 
     /// Waits until the worker has received everything sent.
-    pub(crate) async fn flush(&mut self) -> Result<(), Status> {
-        let flushed = async {
-            match &mut self.protocol {
-                WriteProtocol::Native(write) => write.flush().await,
-                WriteProtocol::Grpc(write) => write.flush().await,
-            }
-        };
-        timeout(self.idle_timeout, flushed).await.map_err(|_| timed_out(self.idle_timeout))?
+    pub(crate) async fn flush(&mut self, flush: Flush) -> Result<(), Status> {
+        match &mut self.protocol {
+            WriteProtocol::Native(write) => write.flush(flush).await,
+            WriteProtocol::Grpc(write) => write.flush().await,
+        }
     }
 
     /// Commits the write, and waits for the worker's confirmation.
     pub(crate) async fn finish(&mut self) -> Result<(), Status> {
-        let finished = async {
-            match &mut self.protocol {
-                WriteProtocol::Native(write) => write.finish().await,
-                WriteProtocol::Grpc(write) => write.finish().await,
-            }
-        };
-        timeout(self.idle_timeout, finished).await.map_err(|_| timed_out(self.idle_timeout))?
+        match &mut self.protocol {
+            WriteProtocol::Native(write) => write.finish().await,
+            WriteProtocol::Grpc(write) => write.finish().await,
+        }
     }
 }
 

@@ -1,5 +1,6 @@
 //! Tracks live and recently failed workers, and chooses the workers for a block.
 
+use super::silence::StoreTraffic;
 use crate::cluster::link::{self, Service, kind_of};
 use crate::cluster::local_hosts::LocalHosts;
 use crate::cluster::master::Master;
@@ -546,6 +547,10 @@ impl Workers {
         }
     }
 
+    pub(super) fn data_timeout(&self) -> Duration {
+        self.config.data_timeout
+    }
+
     /// Makes one gRPC call to `worker`. The call may take long, but fails if the worker hangs.
     pub(crate) async fn call<T, F>(
         &self,
@@ -555,14 +560,21 @@ impl Workers {
     where
         F: Future<Output = std::result::Result<T, Status>>,
     {
+        self.call_awaiting(worker, StoreTraffic::None, send_request).await
+    }
+
+    /// Works like [`Workers::call`], for a call that may last as long as `traffic` advances.
+    pub(crate) async fn call_awaiting<T, F>(
+        &self,
+        worker: &WorkerStatus,
+        traffic: StoreTraffic,
+        send_request: impl FnOnce(Service) -> F,
+    ) -> std::result::Result<T, Status>
+    where
+        F: Future<Output = std::result::Result<T, Status>>,
+    {
         let connection = self.grpc_connection(worker).await?;
-        let data_timeout = self.config.data_timeout;
-        let response = async {
-            timeout(data_timeout, send_request(connection.service())).await.unwrap_or_else(|_| {
-                let why = format!("it did not respond for {} s", data_timeout.as_secs());
-                Err(rpc::transport_error(ErrorKind::Unavailable, why))
-            })
-        };
+        let response = Box::pin(self.unless_silent(worker, traffic, send_request(connection.service())));
         let response = self.unless_hung(worker, self.config.connect_timeout, response).await;
         response.inspect_err(|status| self.record_failure(worker, Some(&connection), status))
     }

@@ -5,6 +5,7 @@ use super::entry::blocks_without_locations;
 use super::operation::Request;
 use super::{Entry, FileError, Files, Lookup, Reason, Result, SessionId};
 use crate::transport::Destination;
+use crate::transport::Flush;
 use crate::write::DataWriter;
 use crate::{Error, Freshness, WriteOptions};
 use futures::future::BoxFuture;
@@ -280,8 +281,8 @@ impl Draft {
             let path = self.entry.status.path.as_str();
             let completion = Some(self.completion(&options));
             if self.data.uploads() {
-                // A seal reserves the key only briefly, so the worker must have all data before it.
-                self.data.flush_upload().await?;
+                // A seal reserves the key only briefly, so the slow part of the upload must come before it.
+                self.data.flush_upload(Flush::BeforeCommit).await?;
                 let request = SealGenerationRequest { completion: completion.clone() };
                 self.files.request_done("commit", path, request).await?;
             }

@@ -1,6 +1,7 @@
 //! Lists workers, queries or frees their cached blocks, and loads files into the cache.
 
 use crate::cluster::link::kind_of;
+use crate::cluster::silence::StoreTraffic;
 use crate::cluster::workers::LiveWorkers;
 use crate::error::tag;
 use crate::status::BlockStatus;
@@ -227,7 +228,7 @@ impl FileSystem {
             for worker in preferred.cloned().into_iter().chain(others) {
                 workers.record_attempt(&worker);
                 let fetch = |service| transport::sync_cache(service, block.block, block.length, store.clone());
-                match workers.call(&worker, fetch).await {
+                match workers.call_awaiting(&worker, StoreTraffic::Download { mount_id: file.mount_id }, fetch).await {
                     Ok(true) => {
                         workers.record_success(&worker);
                         return Ok(Loaded { block: block.block, bytes: block.length });

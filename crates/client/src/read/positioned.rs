@@ -179,6 +179,7 @@ impl Fetch<'_> {
     }
 
     fn push(&mut self, data: Bytes) {
+        super::retry::record_progress();
         self.remaining.offset += length_of(&data);
         self.remaining.length -= length_of(&data);
         self.chunks.push(data);

@@ -3,15 +3,27 @@
 use crate::resumable::policy::RETRY;
 use crate::{Error, FileSystem, Result};
 use rpc::SystemEntropy;
+use std::cell::Cell;
+use std::pin::pin;
 use std::sync::OnceLock;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use types::Entropy;
 
+tokio::task_local! {
+    /// When the current attempt of [`ReadRetry::run`] last received data.
+    static LAST_PROGRESS: Cell<Instant>;
+}
+
+/// Makes the retry time of the caller's read start now, if this attempt is the first to fail.
+pub(super) fn record_progress() {
+    LAST_PROGRESS.try_with(|time| time.set(Instant::now())).ok();
+}
+
 impl FileSystem {
     /// Returns a handle whose readers outlast a worker's restart, an election or an overload. They repeat a read that
-    /// fails as Busy, Timeout or Unavailable for up to [`crate::ClientConfig::polling_timeout`]. Other readers fail
-    /// after they have tried each source once.
+    /// fails as Busy, Timeout or Unavailable, until [`crate::ClientConfig::polling_timeout`] after it last advanced.
+    /// Other readers fail after they have tried each source once.
     pub fn with_read_retries(&self) -> FileSystem {
         let is_unlimited = self.shared.master.waits_out_outages();
         let read_retry_time = if is_unlimited { Duration::MAX } else { self.config().polling_timeout };
@@ -28,21 +40,29 @@ impl FileSystem {
 #[doc(hidden)]
 pub struct ReadRetry {
     time: Duration,
-    /// The start of the first attempt that failed.
+    /// The last progress of the first attempt that failed. Later attempts only receive the same bytes again.
     failing_since: OnceLock<Instant>,
+}
+
+struct Failure {
+    error: Error,
+    /// The last progress before the error.
+    since: Instant,
 }
 
 impl ReadRetry {
     /// Calls `read` until it succeeds or its error is final.
     pub async fn run<T, F: Future<Output = Result<T>>>(&self, mut read: impl FnMut() -> F) -> Result<T> {
-        let started = Instant::now();
         let mut retries = 0;
         loop {
-            let error = match read().await {
+            let reading = pin!(read());
+            let attempt =
+                async { reading.await.map_err(|error| Failure { error, since: LAST_PROGRESS.with(Cell::get) }) };
+            let failure = match LAST_PROGRESS.scope(Cell::new(Instant::now()), attempt).await {
                 Ok(data) => return Ok(data),
-                Err(error) => error,
+                Err(failure) => failure,
             };
-            self.wait(error, started, retries).await?;
+            self.wait(failure.error, failure.since, retries).await?;
             retries += 1;
         }
     }
@@ -88,5 +108,20 @@ mod tests {
         for kind in [ErrorKind::Denied, ErrorKind::NotFound, ErrorKind::Corrupt] {
             assert_eq!(attempts(&fs.read_retry(), kind).await, 1);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_read_that_fails_is_retried_for_the_whole_time_but_not_forever() {
+        let fs = FileSystem::lazy(ClientConfig::default()).with_read_retries();
+        let count = std::cell::Cell::new(0);
+        let slow = || async {
+            count.set(count.get() + 1);
+            tokio::time::advance(2 * fs.config().polling_timeout).await;
+            super::record_progress();
+            let kind = ErrorKind::Unavailable;
+            Err::<(), _>(Error::Refused { verb: "read", subject: "/f".into(), kind, message: "no".into() })
+        };
+        fs.read_retry().run(slow).await.expect_err("every attempt fails");
+        assert_eq!(count.get(), 2);
     }
 }

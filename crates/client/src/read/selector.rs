@@ -17,6 +17,7 @@ use super::Generation;
 use super::fallback::FallbackRead;
 use super::plan::BlockRange;
 use super::throughput::{Throughput, Trial};
+use crate::cluster::silence::StoreTraffic;
 use crate::transport::ReadStream;
 use crate::units::length_of;
 use crate::{Error, FileStatus, FileSystem, Result, WorkerStatus};
@@ -24,6 +25,7 @@ use bytes::Bytes;
 use race::Winner;
 use std::collections::VecDeque;
 use std::ops::Range;
+use std::pin::pin;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 use tonic::Status;
@@ -208,6 +210,19 @@ impl<'a> Selector<'a> {
     fn file_range(&self, part: BlockRange) -> Range<u64> {
         let start = self.file.status.blocks[part.index].offset + part.offset;
         start..if self.is_sequential { self.file.stream_end() } else { start + part.length }
+    }
+
+    /// Waits for the next chunk of `stream`, unless `worker` and its under store stay silent.
+    async fn receive(
+        &self,
+        stream: &mut ReadStream,
+        worker: &WorkerStatus,
+    ) -> std::result::Result<Option<Bytes>, Status> {
+        self.file.fs.shared.workers.unless_silent(worker, self.traffic(), pin!(stream.next())).await
+    }
+
+    fn traffic(&self) -> StoreTraffic {
+        StoreTraffic::Download { mount_id: self.file.status.mount_id }
     }
 
     fn path(&self) -> &str {

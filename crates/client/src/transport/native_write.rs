@@ -1,6 +1,6 @@
 //! Native-protocol writes. Data is sent from the caller's buffer, with the checksums that the worker stores.
 
-use super::{Chunk, PooledConnection, WriteTarget};
+use super::{Chunk, Flush, PooledConnection, WriteTarget};
 use proto::internal::WriteBytes;
 use rpc::SEND_BYTES;
 use rpc::wire::PIECE_BYTES;
@@ -45,8 +45,12 @@ impl NativeWrite {
         Ok(())
     }
 
-    pub(super) async fn flush(&mut self) -> Result<(), Status> {
-        self.pooled.connection().flush().await.map(drop)
+    pub(super) async fn flush(&mut self, flush: Flush) -> Result<(), Status> {
+        let connection = self.pooled.connection();
+        match flush {
+            Flush::Received => connection.flush().await.map(drop),
+            Flush::BeforeCommit => connection.flush_last().await.map(drop),
+        }
     }
 
     pub(super) async fn finish(&mut self) -> Result<(), Status> {

@@ -1,7 +1,7 @@
 //! Writes one block to one or more workers.
 
 use super::worker_stream::{self, Admission, SPARE_WORKERS, WorkerStream};
-use crate::transport::{Chunk, WriteTarget};
+use crate::transport::{Chunk, Flush, WriteTarget};
 use crate::units::{length_of, signed};
 use crate::{ClientConfig, Error, FileStatus, FileSystem, Location, Result, WorkerStatus};
 use futures::future::join_all;
@@ -85,7 +85,7 @@ impl BlockWrite {
 
     /// Waits until the replicas have received everything sent.
     pub(super) async fn flush(&mut self) -> Result<()> {
-        let outcomes = join_all(self.replicas.iter_mut().map(WorkerStream::flush)).await;
+        let outcomes = join_all(self.replicas.iter_mut().map(|replica| replica.flush(Flush::Received))).await;
         self.drop_failed_replicas(outcomes)
     }
 

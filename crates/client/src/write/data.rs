@@ -11,6 +11,7 @@ use super::block::BlockWrite;
 use super::worker_stream::WorkerStream;
 use super::{Transfer, upload};
 use crate::transport::Destination;
+use crate::transport::Flush;
 use crate::units::{length_of, signed_ms, to_usize};
 use crate::{Error, FileStatus, FileSystem, Result};
 use futures::future::BoxFuture;
@@ -192,16 +193,16 @@ impl DataWriter {
                     Box::pin(self.replay_to_store(error)).await?;
                 }
             }
-            self.flush_upload().await?;
+            self.flush_upload(Flush::Received).await?;
             self.is_broken = false;
             Ok(())
         })
     }
 
     /// Waits until the worker that relays the upload, if there is one, has received everything sent.
-    pub async fn flush_upload(&mut self) -> Result<()> {
+    pub async fn flush_upload(&mut self, flush: Flush) -> Result<()> {
         let Some(upload) = &mut self.upload else { return Ok(()) };
-        upload.flush().await
+        upload.flush(flush).await
     }
 
     /// Sends the last chunk. Nothing is visible in the under store yet, and no more data can be written.

@@ -3,8 +3,9 @@
 //! It detects hung workers and records failures for later writes. Data is never sent twice.
 
 use crate::cluster::link;
-use crate::cluster::workers::PROBE_TIMEOUT;
-use crate::transport::{Chunk, WriteStream, WriteTarget};
+use crate::cluster::silence::StoreTraffic;
+use crate::cluster::workers::{PROBE_TIMEOUT, Workers};
+use crate::transport::{Chunk, Flush, WriteStream, WriteTarget};
 use crate::{Error, FileSystem, Result, WorkerStatus};
 use futures::future::join_all;
 use std::pin::pin;
@@ -34,7 +35,7 @@ pub(super) struct WorkerStream {
     worker: WorkerStatus,
     stream: WriteStream,
     /// A block write involves no under store, so its failures are the worker's own.
-    is_block: bool,
+    traffic: StoreTraffic,
     /// How long the worker may take to respond to a probe while the stream is stalled.
     probe_timeout: Duration,
 }
@@ -97,11 +98,14 @@ impl WorkerStream {
             address: link::address(&worker.host, worker.port),
             why: status.message().to_owned(),
         })?;
-        let is_block = matches!(target, WriteTarget::Block { .. });
+        let traffic = match target {
+            WriteTarget::Block { .. } => StoreTraffic::None,
+            WriteTarget::Upload(upload) => StoreTraffic::Upload { mount_id: upload.mount_id },
+        };
         let (fs, subject, worker) = (fs.clone(), subject.to_owned(), worker.clone());
-        let mut opened = WorkerStream { fs, subject, worker, stream, is_block, probe_timeout };
+        let mut opened = WorkerStream { fs, subject, worker, stream, traffic, probe_timeout };
         if admission == Admission::BeforeData {
-            opened.flush().await?;
+            opened.flush(Flush::Received).await?;
             opened.probe_timeout = LAST_PROBE_TIMEOUT;
         }
         Ok(opened)
@@ -119,32 +123,46 @@ impl WorkerStream {
     /// Sends `chunk`, and waits while the worker is behind.
     pub(super) async fn send(&mut self, chunk: Chunk<'_>) -> Result<()> {
         let workers = &self.fs.shared.workers;
-        let outcome = workers.unless_hung(&self.worker, self.probe_timeout, pin!(self.stream.send(chunk))).await;
+        let outcome =
+            watch(workers, &self.worker, self.traffic, self.probe_timeout, pin!(self.stream.send(chunk))).await;
         outcome.map_err(|status| self.record_failure("write", &status))
     }
 
     /// Waits until the worker has received everything sent.
-    pub(super) async fn flush(&mut self) -> Result<()> {
+    pub(super) async fn flush(&mut self, flush: Flush) -> Result<()> {
         let workers = &self.fs.shared.workers;
-        let outcome = workers.unless_hung(&self.worker, self.probe_timeout, pin!(self.stream.flush())).await;
+        let outcome =
+            watch(workers, &self.worker, self.traffic, self.probe_timeout, pin!(self.stream.flush(flush))).await;
         outcome.map_err(|status| self.record_failure("write", &status))
     }
 
     /// Commits the write.
     pub(super) async fn finish(&mut self) -> Result<()> {
         let workers = &self.fs.shared.workers;
-        let outcome = workers.unless_hung(&self.worker, self.probe_timeout, pin!(self.stream.finish())).await;
+        let outcome = watch(workers, &self.worker, self.traffic, self.probe_timeout, pin!(self.stream.finish())).await;
         outcome.map_err(|status| self.record_failure("close", &status))
     }
 
     fn record_failure(&self, verb: &'static str, status: &Status) -> Error {
         let workers = &self.fs.shared.workers;
         workers.record_failure(&self.worker, self.stream.connection(), status);
-        if self.is_block && link::kind_of(status) == ErrorKind::Unavailable && rpc::is_server_response(status) {
+        let is_block = matches!(self.traffic, StoreTraffic::None);
+        if is_block && link::kind_of(status) == ErrorKind::Unavailable && rpc::is_server_response(status) {
             workers.avoid(&self.worker, status);
         }
         Error::refused_by(&self.worker, verb, self.subject.as_str(), status)
     }
+}
+
+/// Runs one step of a write, unless the worker hangs, or it and its under store stay silent.
+async fn watch(
+    workers: &Workers,
+    worker: &WorkerStatus,
+    traffic: StoreTraffic,
+    probe_timeout: Duration,
+    step: impl Future<Output = std::result::Result<(), Status>>,
+) -> std::result::Result<(), Status> {
+    workers.unless_hung(worker, probe_timeout, pin!(workers.unless_silent(worker, traffic, step))).await
 }
 
 /// Opens a native stream if the worker supports native writes, and a gRPC stream otherwise.
@@ -153,9 +171,9 @@ async fn connect(
     worker: &WorkerStatus,
     target: &WriteTarget,
 ) -> std::result::Result<WriteStream, Status> {
-    let (workers, idle_timeout) = (&fs.shared.workers, fs.config().data_timeout);
+    let workers = &fs.shared.workers;
     if let Some(pooled) = workers.native_write_connection(worker).await? {
-        return Ok(WriteStream::native(pooled, target, idle_timeout));
+        return Ok(WriteStream::native(pooled, target));
     }
-    Ok(WriteStream::grpc(workers.grpc_connection(worker).await?, target.clone(), idle_timeout))
+    Ok(WriteStream::grpc(workers.grpc_connection(worker).await?, target.clone()))
 }

@@ -65,7 +65,8 @@ impl Limits {
             worker_bytes,
             // The other descriptors are for blocks and under stores.
             worker_connections: connections(files / 2),
-            worker_store_reads: (worker_bytes / (16 * MIB)).min(files / 16).max(64),
+            // Half of the reads can be prefetch, which reserves 2 MiB for each from a quarter of the budget.
+            worker_store_reads: (worker_bytes / (4 * MIB)).min(files / 16).max(64),
             // A hung disk must leave some of a runtime's 512 blocking threads to the other disks.
             disk_calls: (cores * 4).clamp(64, 256),
             gateway_bytes: buffer_bytes(memory),
@@ -120,7 +121,7 @@ mod tests {
     fn a_laptop_keeps_small_buffers() {
         let limits = Limits::derive(&machine(8, 16 * GIB, 20_000));
         assert_eq!(budgets(&limits), ["4GB", "1GB", "1GB", "1GB", "512MB"]);
-        assert_eq!(concurrency(&limits), [256, 64, 64]);
+        assert_eq!(concurrency(&limits), [256, 256, 64]);
         assert_eq!([limits.master_connections, limits.worker_connections], [15_904, 10_000]);
         assert_eq!([limits.python_threads, limits.hadoop_threads], [4, 8]);
     }
@@ -141,7 +142,7 @@ mod tests {
     fn a_large_host_raises_every_limit() {
         let limits = Limits::derive(&machine(64, 512 * GIB, 1 << 20));
         assert_eq!(budgets(&limits), ["64GB", "8GB", "16GB", "16GB", "2GB"]);
-        assert_eq!(concurrency(&limits), [2048, 1024, 256]);
+        assert_eq!(concurrency(&limits), [2048, 4096, 256]);
         assert_eq!([limits.master_connections, limits.worker_connections], [917_504, 524_288]);
         assert_eq!([limits.python_threads, limits.hadoop_threads], [16, 32]);
     }
@@ -150,7 +151,7 @@ mod tests {
     fn servers_beside_a_job_keep_the_base_sizes() {
         let limits = Limits::derive(&Machine { is_shared: true, ..machine(64, 512 * GIB, 1 << 20) });
         assert_eq!(budgets(&limits)[..4], ["2GB", "256MB", "1GB", "1GB"]);
-        assert_eq!(concurrency(&limits), [128, 64, 64]);
+        assert_eq!(concurrency(&limits), [128, 256, 64]);
     }
 
     #[test]

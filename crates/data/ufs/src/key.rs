@@ -59,7 +59,7 @@ impl Key {
     }
 
     /// Wraps the raw key of an [`crate::ObjectVersion`], for requests and error messages only.
-    pub(crate) fn unchecked(text: &str) -> Key {
+    pub fn unchecked(text: &str) -> Key {
         Key(text.into())
     }
 

@@ -1,7 +1,7 @@
 //! Adds deadlines, retries, concurrency limits and metrics to any under store.
 //!
 //! Retries only transient errors, within a retry budget. A read resumes only on the same object version, and an unknown
-//! outcome is reported as such.
+//! outcome is reported as such. Deadlines measure silence, so a request that advances may take any time.
 
 mod metrics;
 mod policy;
@@ -12,13 +12,15 @@ mod write;
 
 use crate::capability::Capabilities;
 use crate::error::{Failure, UfsError, Verb};
+use crate::flow::{Flow, Priority, PriorityCell, Role, Watch, Widths};
 use crate::key::Key;
 use crate::rates::RateLimits;
 use crate::store::{Attributes, ObjectInfo, Page, PageToken, ReadStream, Removal, UnderStore, WriteOptions, Writer};
 use crate::tags::Tags;
+use crate::upload::UploadLog;
 use crate::version::{ObjectVersion, VersionPage, first_key};
 use async_trait::async_trait;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, FutureExt};
 pub use metrics::{BUCKET_COUNT, LATENCY_BOUNDS_US, Metrics, ReadLoad, VerbCounts};
 pub(crate) use policy::RequestCost;
 pub use policy::RequestPolicy;
@@ -30,16 +32,22 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use types::{Clock, Entropy, Fingerprint, Mode, MountId, RateKind, UnixMs};
+
+/// The initial number of concurrent requests of loads and prefetch, and of uploads. Each file gets a part of them.
+const INITIAL_READ_WIDTH: usize = 2 * Flow::INITIAL_STREAM_WIDTH;
+const INITIAL_UPLOAD_WIDTH: usize = 4 * Flow::INITIAL_STREAM_WIDTH;
+/// Uploads cannot be paused, so even the slowest link runs several. One long part then does not delay all other files.
+const UPLOAD_WIDTH_MIN: usize = 4;
 
 /// Timeouts, retry limits and concurrency limits for one store.
 #[derive(Clone, Debug)]
 pub struct LayerOptions {
-    /// Timeout for one attempt at a small request, for acquiring a permit, and for the next bytes of a read before it
-    /// is reopened.
+    /// How long a request may be silent before it is sent again, and how long a small one waits for a permit.
     pub attempt_timeout: Duration,
-    /// Timeout for one attempt at a copy, write or finish, which moves data within the store or waits for parts.
+    /// How long a request that publishes or copies may be silent, and the last attempt at a part. It is also the longest
+    /// duration of a lookup or a listing, which could otherwise follow a store's pages forever.
     pub transfer_timeout: Duration,
     /// How long a read that makes no progress is retried. The last attempt starts within this period and has its own
     /// timeout.
@@ -59,10 +67,15 @@ pub struct LayerOptions {
     pub limit_setting: Option<&'static str>,
     /// Maximum number of upload and copy requests in flight. Further requests wait. An idle writer holds no permit.
     pub writes_max: usize,
-    /// Maximum number of concurrent parts of one upload or copy, unless a mount property overrides it.
-    pub parts_in_flight: usize,
+    /// The number of concurrent parts of one upload or copy, unless a mount property overrides it. With `None`, the
+    /// parts of an upload follow the measured rate.
+    pub parts_in_flight: Option<usize>,
+    /// The number of concurrent ranges of one sequential reader, if a user has chosen it.
+    pub ranges_in_flight: Option<usize>,
     /// How long a request of an upload or copy to an object store is retried after its first failure.
     pub write_timeout: Duration,
+    /// Receives the ids of the multipart uploads with which large objects are copied.
+    pub copy_log: Option<Arc<dyn UploadLog>>,
 }
 
 impl Default for LayerOptions {
@@ -80,8 +93,10 @@ impl Default for LayerOptions {
             streams_max: 128,
             limit_setting: None,
             writes_max: 64,
-            parts_in_flight: 16,
+            parts_in_flight: None,
+            ranges_in_flight: None,
             write_timeout: Duration::from_secs(40),
+            copy_log: None,
         }
     }
 }
@@ -103,6 +118,10 @@ struct Core {
     calls: Arc<Semaphore>,
     streams: Arc<Semaphore>,
     writes: Semaphore,
+    downloads: Arc<Flow>,
+    uploads: Arc<Flow>,
+    /// The store speaks HTTP, and its transport reports the bytes of each request.
+    is_observed: bool,
     budget: RetryBudget,
     /// Reads have a separate budget, so that many reads retrying against a failing store leave retries for writers.
     read_budget: RetryBudget,
@@ -137,6 +156,8 @@ impl Layered {
         clock: Arc<dyn Clock>,
         entropy: Arc<dyn Entropy>,
     ) -> Layered {
+        let read_width = INITIAL_READ_WIDTH.max(options.ranges_in_flight.unwrap_or(0));
+        let upload_width = INITIAL_UPLOAD_WIDTH.max(options.parts_in_flight.unwrap_or(0));
         let core = Core {
             uri: inner.uri().into(),
             metrics: Arc::default(),
@@ -144,6 +165,9 @@ impl Layered {
             calls: Arc::new(Semaphore::new(options.calls_max)),
             streams: Arc::new(Semaphore::new(options.streams_max)),
             writes: Semaphore::new(options.writes_max),
+            downloads: Flow::new(Widths { initial: read_width, min: 1 }),
+            uploads: Flow::new(Widths { initial: upload_width, min: UPLOAD_WIDTH_MIN }),
+            is_observed: inner.with_request_policy(RequestPolicy::default()).is_some(),
             budget: RetryBudget::default(),
             read_budget: RetryBudget::default(),
             backoff: Backoff { first: options.backoff_first, max: options.backoff_max, entropy },
@@ -175,12 +199,32 @@ impl Layered {
         &self.core.reachability
     }
 
+    pub fn downloads(&self) -> &Arc<Flow> {
+        &self.core.downloads
+    }
+
+    pub fn uploads(&self) -> &Arc<Flow> {
+        &self.core.uploads
+    }
+
+    /// Works like [`UnderStore::read`], which has a waiting reader. With a lower priority, the read may have to wait for
+    /// its turn, also between two chunks.
+    pub fn read_with_priority<'a>(
+        &'a self,
+        key: &'a Key,
+        range: Range<u64>,
+        condition: Option<&'a Fingerprint>,
+        priority: PriorityCell,
+    ) -> BoxFuture<'a, Result<ReadStream, UfsError>> {
+        Box::pin(read::open(&self.core, &self.inner, key, range, condition, priority))
+    }
+
     /// Returns the live counters of this store.
     pub fn metrics(&self) -> &Arc<Metrics> {
         &self.core.metrics
     }
 
-    async fn call<'a, T>(
+    async fn call<'a, T: Send + 'a>(
         &'a self,
         verb: Verb,
         key: &'a Key,
@@ -214,7 +258,7 @@ impl Core {
         UfsError::new(verb, self.uri.clone(), Some(key), failure)
     }
 
-    /// Returns the timeout of one attempt, and the retry limit.
+    /// Returns how long one attempt may be silent, and the retry limit.
     fn limits(&self, verb: Verb) -> (Duration, RetryLimit) {
         let options = &self.options;
         match verb {
@@ -249,7 +293,7 @@ impl Core {
         if is_limited { Duration::MAX } else { self.options.read_timeout }
     }
 
-    /// Acquires a permit from `pool`, or fails with `Busy` after `limit`.
+    /// Acquires a permit from `pool`, or fails with `Busy` after `limit`. A read waits for as long as others advance.
     async fn permit(
         &self,
         pool: &Arc<Semaphore>,
@@ -257,9 +301,17 @@ impl Core {
         verb: Verb,
         key: &Key,
     ) -> Result<OwnedSemaphorePermit, UfsError> {
-        match timeout(limit, pool.clone().acquire_owned()).await {
-            Ok(permit) => Ok(permit.expect("the pools are never closed")),
-            Err(_) => {
+        let expiry = async {
+            match verb {
+                _ if limit == Duration::MAX => std::future::pending().await,
+                Verb::Read => self.downloads.silent_for(limit).await,
+                _ => sleep(limit).await,
+            }
+        };
+        tokio::select! {
+            biased;
+            permit = pool.clone().acquire_owned() => Ok(permit.expect("the pools are never closed")),
+            () = expiry => {
                 let remedy = self.options.limit_setting.map(|key| format!("; raise {key}")).unwrap_or_default();
                 let message = format!("the limit of concurrent requests is reached{remedy}");
                 Err(self.error(verb, key, Failure::Busy { words: message }))
@@ -282,15 +334,25 @@ impl Core {
     ) -> Result<T, UfsError> {
         self.throttle(RateKind::StoreRequests, 1).await;
         let _permit = self.permit(&self.calls, self.options.attempt_timeout, verb, key).await?;
-        self.timed(verb, key, limit, operation).await
+        let watch = Watch::new(if verb == Verb::Read { Role::Measured(self.downloads.clone()) } else { Role::None });
+        let expiry = async {
+            let silence = watch.silent_for(limit).map(|()| limit);
+            if verb == Verb::Read {
+                return silence.await;
+            }
+            let duration_max = self.options.transfer_timeout.max(limit);
+            timeout(duration_max, silence).await.unwrap_or(duration_max)
+        };
+        self.timed(verb, key, &watch, expiry, operation).await
     }
 
-    /// Runs one request with a deadline and records it in the metrics.
+    /// Runs one request under `watch` and records it in the metrics. It fails when `expiry` returns the time waited.
     async fn timed<T>(
         &self,
         verb: Verb,
         key: &Key,
-        limit: Duration,
+        watch: &Watch,
+        expiry: impl Future<Output = Duration>,
         operation: impl Future<Output = Result<T, UfsError>>,
     ) -> Result<T, UfsError> {
         let start_time = self.clock.monotonic();
@@ -300,8 +362,14 @@ impl Core {
         let outcome = tokio::select! {
             biased;
             failure = self.reachability.wait_for_refusal() => Err(self.error(verb, key, failure)),
-            outcome = timeout(limit, operation) => outcome.unwrap_or_else(|_| Err(self.error(verb, key, timed_out(limit)))),
+            outcome = watch.scope(operation) => outcome,
+            waited = expiry => Err(self.error(verb, key, timed_out(waited))),
         };
+        match &outcome {
+            Err(error) if matches!(error.failure(), Failure::Busy { .. }) => watch.record_throttle(),
+            Ok(_) if !self.is_observed => watch.record_response(),
+            Ok(_) | Err(_) => {}
+        }
         if let Some(query) = query.filter(|_| outcome.is_ok()) {
             query.succeed(self.clock.monotonic());
         }
@@ -313,29 +381,58 @@ impl Core {
         outcome
     }
 
-    async fn call<'a, T>(
+    /// Runs an operation, and retries it after transient errors.
+    ///
+    /// The first attempt at a query stays open after its timeout, and may still win against the later ones. A store that
+    /// needs longer than any one attempt therefore succeeds, although a dead one fails no later.
+    async fn call<'a, T: Send + 'a>(
         &self,
         verb: Verb,
         key: &'a Key,
         operation: impl Fn() -> BoxFuture<'a, Result<T, UfsError>> + Send + Sync,
     ) -> Result<T, UfsError> {
         let (limit, _) = self.limits(verb);
-        let mut attempts = Attempts::begin();
-        loop {
-            let error = match self.attempt(verb, key, limit, operation()).await {
-                Ok(value) => {
-                    self.budget(verb).earn();
-                    return Ok(value);
+        let attempts = Attempts::begin();
+        let mut first = operation().fuse();
+        let outcome = match self.attempt(verb, key, limit, &mut first).await {
+            Ok(value) => Ok(value),
+            Err(error) if is_timeout(&error) && !verb.is_mutation() => tokio::select! {
+                biased;
+                Some(late) = first.map(|late| late.as_ref().err().is_none_or(is_final).then_some(late)) => {
+                    self.reachability.record_outcome(late.as_ref().err());
+                    late
                 }
-                Err(error) => error,
-            };
-            // `Short` before any bytes is not a broken connection. The object is shorter than expected, so do not
-            // retry.
-            let is_shorter = matches!(error.failure(), Failure::Short { .. });
-            if is_shorter || !self.should_retry(verb, &mut attempts, &error).await {
-                return Err(if verb.is_mutation() { mark_unknown_if_no_response(error) } else { error });
+                outcome = self.retry(verb, key, attempts, error, &operation) => outcome,
+            },
+            Err(error) => {
+                drop(first);
+                self.retry(verb, key, attempts, error, &operation).await
             }
-        }
+        };
+        outcome.inspect(|_| self.budget(verb).earn())
+    }
+
+    /// Makes the attempts that follow `error`.
+    fn retry<'a: 'b, 'b, T: Send + 'a>(
+        &'b self,
+        verb: Verb,
+        key: &'a Key,
+        mut attempts: Attempts,
+        mut error: UfsError,
+        operation: &'b (impl Fn() -> BoxFuture<'a, Result<T, UfsError>> + Send + Sync),
+    ) -> BoxFuture<'b, Result<T, UfsError>> {
+        Box::pin(async move {
+            // `Short` before any bytes is not a broken connection. The object is shorter than expected.
+            while !matches!(error.failure(), Failure::Short { .. })
+                && self.should_retry(verb, &mut attempts, &error).await
+            {
+                match self.attempt(verb, key, self.limits(verb).0, operation()).await {
+                    Ok(value) => return Ok(value),
+                    Err(next) => error = next,
+                }
+            }
+            Err(if verb.is_mutation() { mark_unknown_if_no_response(error) } else { error })
+        })
     }
 
     /// Returns whether to retry after this error. If so, first sleeps for the backoff delay.
@@ -361,10 +458,18 @@ impl Core {
         let Some(delay) = next else { return false };
         tracing::debug!(%verb, %error, "retrying an under-store request");
         self.metrics.record_retry(verb);
-        tokio::time::sleep(delay).await;
+        sleep(delay).await;
         attempts.count += 1;
         true
     }
+}
+
+fn is_timeout(error: &UfsError) -> bool {
+    matches!(error.failure(), Failure::TimedOut { .. })
+}
+
+fn is_final(error: &UfsError) -> bool {
+    !error.kind().is_transient()
 }
 
 pub(crate) fn timed_out(limit: Duration) -> Failure {
@@ -419,7 +524,7 @@ impl UnderStore for Layered {
         range: Range<u64>,
         condition: Option<&Fingerprint>,
     ) -> Result<ReadStream, UfsError> {
-        read::open(&self.core, &self.inner, key, range, condition).await
+        self.read_with_priority(key, range, condition, PriorityCell::new(Priority::Reader)).await
     }
     fn splits_whole_read(&self, version: &Fingerprint) -> bool {
         self.inner.splits_whole_read(version)

@@ -10,6 +10,7 @@ pub mod conformance;
 mod error;
 #[cfg(feature = "test-support")]
 pub mod fault;
+mod flow;
 mod hdfs;
 mod headers;
 mod hierarchy;
@@ -41,6 +42,7 @@ static ALLOCATOR: testkit::fuzz::CountingAllocator = testkit::fuzz::CountingAllo
 
 pub use capability::{Capabilities, LearnedQuirks, Precision};
 pub use error::{Failure, UfsError, Verb};
+pub use flow::{Flow, Priority, PriorityCell};
 pub use hdfs::principal;
 pub use headers::check_headers;
 pub use key::{Key, KeyError, RESERVED_PREFIX};
@@ -72,7 +74,7 @@ pub use store::{
 };
 pub use tags::{TAGS_HEADER, Tags, decode_tags, encode_tags, set_tags_header};
 pub use target::{StoreSelection, StoreTarget, keep_address, names_profile};
-pub use upload::{Reservation, UploadBuffers, UploadLog};
+pub use upload::{Reservation, UploadBuffers, UploadLog, UploadRecord, UploadRecorder};
 pub use uri::{Scheme, StoreUri};
 pub use verify::Verified;
 pub use version::{FOLDER_SUFFIX, ObjectVersion, VERSION_BATCH_MAX, VersionPage};

@@ -24,6 +24,7 @@ mod list;
 mod metered;
 mod multipart;
 mod network;
+mod observed;
 mod options;
 mod order;
 mod oss;
@@ -128,7 +129,8 @@ impl ObjectStore {
         let may_list_folders = matches!(signed.signer, sign::Signer::Google(_)).into();
         let key_source = signed.signer.key_source();
         let meter = metered::MeterSlot::default();
-        let network = Arc::new(metered::Metered { network: signed.network, meter: meter.clone() });
+        let observed = Arc::new(observed::Observed(signed.network));
+        let network = Arc::new(metered::Metered { network: observed, meter: meter.clone() });
         let provider = Provider::of_bucket(uri.scheme, &url);
         let accepts_gzip = provider.decompresses_objects.into();
         let network = Arc::new(encoding::StoredEncoding { network, accepts_gzip });

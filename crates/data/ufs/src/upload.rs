@@ -1,7 +1,10 @@
 //! Hooks through which the caller of an upload bounds its memory and tracks it across a crash.
 
+mod records;
+
 use crate::key::Key;
 use async_trait::async_trait;
+pub use records::{UploadRecord, UploadRecorder};
 use std::fs::File;
 use std::{fmt, io};
 

@@ -104,10 +104,12 @@ pub struct WorkerConfig {
     pub fetches_per_store: usize,
     /// How long a ranged read is retried without progress.
     pub fetch_timeout: Duration,
-    /// `goosefs.worker.ufs.read.parallelism`: concurrent ranged requests for one sequential reader.
-    pub read_parallelism: usize,
-    /// `goosefs.worker.ufs.write.parallelism`: parts of one file that are uploaded concurrently.
-    pub write_parallelism: usize,
+    /// `goosefs.worker.ufs.read.parallelism`: concurrent ranged requests for one sequential reader. With `None`,
+    /// they follow the measured rate.
+    pub read_parallelism: Option<usize>,
+    /// `goosefs.worker.ufs.write.parallelism`: parts of one file that are uploaded concurrently. With `None`, they
+    /// follow the measured rate.
+    pub write_parallelism: Option<usize>,
     /// Maximum number of files persisted concurrently.
     pub persist_concurrency: usize,
     /// `goosefs.job.worker.threadpool.size`
@@ -164,8 +166,8 @@ impl WorkerConfig {
             disk_calls_max: crate::block_store::DEFAULT_DISK_CALLS,
             fetches_per_store: 64,
             fetch_timeout: LayerOptions::default().read_timeout,
-            read_parallelism: 16,
-            write_parallelism: 16,
+            read_parallelism: None,
+            write_parallelism: None,
             persist_concurrency: 4,
             job_slots: 32,
             master_timeout: Duration::from_secs(10),

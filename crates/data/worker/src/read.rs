@@ -47,7 +47,7 @@ use tier::{Admission, PIECE_BYTES};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use types::{BlockId, Principal, RateKind, WriteType};
-use ufs::RateLimits;
+use ufs::{Priority, RateLimits};
 
 /// Queued reads may use 1/N of the memory budget.
 const QUEUED_SHARE: u64 = 4;
@@ -319,6 +319,7 @@ impl BlockRead {
     async fn try_next_chunk(&mut self) -> Result<Option<Chunk>, WorkerError> {
         if let Source::Fetch(subscription) = &self.source {
             let max_bytes = (self.end_offset - self.next_offset).min(self.allowance.chunk_bytes);
+            subscription.promote(if self.spec.is_load { Priority::Bulk } else { Priority::Reader });
             match subscription.receive(self.next_offset, max_bytes).await {
                 Received::Bytes(bytes) => {
                     self.count_chunk(bytes.len(), CacheOutcome::Miss);

@@ -189,6 +189,16 @@ impl Write {
         }
     }
 
+    /// Works like [`Write::flush`], and waits until the commit of an upload will be brief. No data may follow.
+    pub async fn flush_last(&mut self) -> Result<u64, WorkerError> {
+        if let Destination::Store(write) = &mut self.destination
+            && let Err(source) = write.writer.send_remaining().await
+        {
+            return Err(fail_file(&write.writes, &write.file, &write.key, source).await);
+        }
+        self.flush().await
+    }
+
     /// Commits the stream and returns its length in bytes. Afterwards a block is visible, and durable if it is the only
     /// copy. An object is in its under store, and the master knows its version.
     ///

@@ -102,6 +102,8 @@ impl Services {
         tasks.push(Box::pin(async move { fs.shared().count_unevictable_forever().await }));
         let stores = self.fs.stores.clone();
         tasks.push(Box::pin(async move { stores.probe_forever().await }));
+        let stores = self.fs.stores.clone();
+        tasks.push(Box::pin(async move { stores.abort_interrupted_copies_forever().await }));
         let issuers = self.fs.shared().config.oidc.clone();
         tasks.push(Box::pin(async move { issuers.refresh_forever().await }));
         tasks

@@ -1,5 +1,6 @@
 //! Access to under stores, and the soft state that the leader keeps about them.
 
+mod interrupted_copies;
 pub mod lag;
 pub mod ledger;
 pub mod opener;

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use types::{ErrorKind, Monotonic, MountId, Quirks, Reason, Secret};
-use ufs::{LayerOptions, Reachability, StoreUri, UfsError, UnderStore};
+use ufs::{LayerOptions, Reachability, StoreUri, UfsError, UnderStore, UploadRecorder};
 
 /// Context under which a mount's secrets are sealed at rest.
 pub const SECRET_CONTEXT: &str = "mount-secret";
@@ -162,6 +162,7 @@ impl Stores {
             calls_max: self.shared.config.store_calls_max,
             streams_max: self.shared.config.store_calls_max,
             limit_setting: Some("goosefs.master.ufs.request.concurrency"),
+            copy_log: Some(Arc::new(UploadRecorder::new(self.copy_records_dir(), id))),
             ..LayerOptions::default()
         };
         let layered =

@@ -116,7 +116,7 @@ impl Selector<'_> {
         let fs = &self.file.fs;
         let spec = self.file.read_spec(part, self.is_sequential);
         if let Some(connection) = fs.shared.workers.native_connection(worker).await? {
-            return Ok(ReadStream::native(connection, &spec, fs.config().data_timeout));
+            return Ok(ReadStream::native(connection, &spec));
         }
         // This future is boxed because it is large and few workers need it.
         Box::pin(self.open_grpc(worker, &spec, part.index)).await
@@ -134,7 +134,8 @@ impl Selector<'_> {
         let mut may_retry = true;
         loop {
             let connection = fs.shared.workers.grpc_connection(worker).await?;
-            let opened = ReadStream::grpc(connection.clone(), spec, store.clone(), fs.config().data_timeout).await;
+            let opening = ReadStream::grpc(connection.clone(), spec, store.clone());
+            let opened = fs.shared.workers.unless_silent(worker, self.traffic(), Box::pin(opening)).await;
             let Err(status) = opened else { return opened };
             fs.shared.workers.record_failure(worker, Some(&connection), &status);
             if !may_retry || kind_of(&status) != ErrorKind::Unauthenticated {

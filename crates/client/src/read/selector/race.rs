@@ -86,7 +86,7 @@ impl Selector<'_> {
             Winner::Worker(next)
         };
         let Some(delay) = fallbacks.delay().filter(|_| !self.file.status.is_rate_limited()) else {
-            return in_time(stream.next().await);
+            return in_time(self.receive(stream, worker).await);
         };
         let range = self.file_range(part);
         let class = ReadClass::of(self.file.status.mount_id, range.end - range.start).filter(|_| !stream.has_begun());
@@ -99,7 +99,7 @@ impl Selector<'_> {
             None if is_continuation => delay / 2,
             None => delay,
         };
-        let mut next = pin!(stream.next());
+        let mut next = pin!(self.receive(stream, worker));
         if let Ok(next) = timeout(delay, &mut next).await {
             return in_time(next);
         }
@@ -157,7 +157,7 @@ impl Selector<'_> {
             let other = &untried.pop_front()?;
             let attempt = async {
                 let mut stream = self.open_stream(other, part).await.ok()?;
-                let data = stream.next().await.ok()??;
+                let data = self.receive(&mut stream, other).await.ok()??;
                 Some((data, stream, other.clone()))
             };
             tokio::select! {

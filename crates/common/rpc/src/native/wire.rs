@@ -5,7 +5,7 @@
 //! | 0..4 | length of the body |
 //! | 4 | kind |
 //! | 5 | 0 |
-//! | 6..8 | method (call), status code, then reason (fault), flags [`LAST`], [`BY_PIECE`], [`HIT`] (data), otherwise 0 |
+//! | 6..8 | method (call), status code, then reason (fault), flags [`LAST`], [`BY_PIECE`], [`HIT`] (data, flush), otherwise 0 |
 //! | 8..12 | call id, or 0 outside a call |
 //! | 12..16 | CRC32C of bytes 0..12 and the body; with [`BY_PIECE`], only the body's leading checksums are covered |
 
@@ -24,7 +24,8 @@ pub(super) const NO_CALL: u32 = 0;
 pub(super) const HEADER_BYTES: usize = 16;
 const KIND_OFFSET: usize = 4;
 const CRC_OFFSET: usize = 12;
-/// Data frame flag: this is the last frame of the read.
+/// Data frame flag: this is the last frame of the read. Flush frame flag: no more data follows. Releases before 0.6.0
+/// ignore it there.
 pub(super) const LAST: u16 = 1;
 /// Data frame flag: the body starts with the CRC32C of each piece of the data.
 pub(super) const BY_PIECE: u16 = 2;

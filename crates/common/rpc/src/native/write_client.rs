@@ -2,7 +2,7 @@
 
 use super::bulk::write;
 use super::read_client::BlockConnection;
-use super::wire::{Header, Kind, put, put_data_header};
+use super::wire::{Header, Kind, LAST, put, put_data_header};
 use crate::status::status;
 use bytes::Bytes;
 use futures::FutureExt;
@@ -64,14 +64,23 @@ impl BlockConnection {
     /// Waits until the server has processed the data sent so far, and returns its length in bytes. The data does not
     /// survive a restart before the commit. Errors: as for [`BlockConnection::send`].
     pub async fn flush(&mut self) -> Result<u64, Status> {
-        let (header, body) = self.send_control_frame(Kind::Flush).await?;
+        self.flush_with(0).await
+    }
+
+    /// Like [`BlockConnection::flush`], after the last data. The server also does the slow part of the commit.
+    pub async fn flush_last(&mut self) -> Result<u64, Status> {
+        self.flush_with(LAST).await
+    }
+
+    async fn flush_with(&mut self, flags: u16) -> Result<u64, Status> {
+        let (header, body) = self.send_control_frame(Kind::Flush, flags).await?;
         if header.kind == Kind::Answer { self.decode_written(header, body) } else { Err(self.fail_write(header, body)) }
     }
 
     /// Waits until the server has committed all data and made it visible, and returns its length in bytes. Errors: as
     /// for [`BlockConnection::send`]. After an error from the server, no data is visible.
     pub async fn commit(&mut self) -> Result<u64, Status> {
-        let (header, body) = self.send_control_frame(Kind::Commit).await?;
+        let (header, body) = self.send_control_frame(Kind::Commit, 0).await?;
         if header.kind != Kind::Answer {
             return Err(self.error_from_frame(header, body));
         }
@@ -80,8 +89,8 @@ impl BlockConnection {
         Ok(written)
     }
 
-    async fn send_control_frame(&mut self, kind: Kind) -> Result<(Header, Bytes), Status> {
-        put(&mut self.out, kind, 0, self.last_call_id, &[]);
+    async fn send_control_frame(&mut self, kind: Kind, flags: u16) -> Result<(Header, Bytes), Status> {
+        put(&mut self.out, kind, flags, self.last_call_id, &[]);
         self.send_buffered(&[]).await?;
         self.receive().await
     }

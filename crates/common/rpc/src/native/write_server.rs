@@ -5,7 +5,7 @@
 use super::bulk::{MAX_PART_BYTES, ReadError};
 use super::checksums::Checksums;
 use super::read_server::BlockSession;
-use super::wire::{Frame, FrameError, HEADER_BYTES, Header, Kind, put};
+use super::wire::{Frame, FrameError, HEADER_BYTES, Header, Kind, LAST, put};
 use crate::status::status;
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -40,6 +40,11 @@ pub trait WriteSink: Send {
     /// Waits until the appended data has been processed, and returns its length in bytes. The data need not survive a
     /// restart before the commit.
     async fn flush(&mut self) -> Result<u64, Status>;
+
+    /// Like [`WriteSink::flush`], after the last data. Also does all that can be done without making the data visible.
+    async fn flush_last(&mut self) -> Result<u64, Status> {
+        self.flush().await
+    }
 
     /// Makes all data visible, and returns its length in bytes. A commit that has started completes even if the future
     /// is dropped.
@@ -110,8 +115,9 @@ impl BlockSession {
                 (Err(error), _) => return Err(error.into()),
             },
             (Kind::Flush, write) => {
-                header.into_frame(body)?;
+                let is_last = header.into_frame(body)?.number & LAST != 0;
                 match write {
+                    Some(write) if is_last => write.flush_last().await.map(Some),
                     Some(write) => write.flush().await.map(Some),
                     None => Ok(None),
                 }

@@ -70,6 +70,7 @@ impl Writer for LayeredWriter {
                 }
                 Ok(Ok(())) => {
                     self.core.metrics.record_bytes(Verb::Write, bytes.len());
+                    self.core.uploads.record_progress();
                     self.inner = Some(writer);
                     return Ok(());
                 }

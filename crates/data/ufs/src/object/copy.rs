@@ -7,6 +7,7 @@ mod streamed;
 
 pub use new_object::CopyDirectives;
 
+use super::checksum::looks_like_md5;
 use super::condition::Mutation;
 use super::multipart::{Multipart, PART_BYTES_MAX, Receipt, Target, is_conflict, part_bytes};
 use super::provider::{Protocol, may_drop_tags};
@@ -28,6 +29,8 @@ use types::{Fingerprint, Quirk};
 
 /// A copied part needs no buffer, so it is this many times larger than an uploaded one.
 const COPY_PART_FACTOR: u64 = 8;
+/// A larger object is copied faster in parallel parts, because a store copies each request at a limited rate.
+const PARALLEL_COPY_BYTES_MIN: u64 = 128 << 20;
 /// A copied prefix has at most this many parts, unless they would exceed the maximum size.
 const PREFIX_PARTS_MAX: u64 = 500;
 /// The number of uploads that a copy starts if their completions race with other requests.
@@ -38,11 +41,30 @@ impl Bucket {
         (self.options.part_bytes() * COPY_PART_FACTOR).min(PART_BYTES_MAX)
     }
 
-    /// Returns whether to copy an object in one request, which keeps more of its attributes than a multipart copy. A
-    /// mount that sets a part size has chosen parts, which some stores copy faster.
-    fn copies_in_one_request(&self, length: u64) -> bool {
-        let prefers_parts = self.options.has_part_size() && length > self.copy_part_bytes();
-        self.has(Quirk::NoPartCopy) || (length <= self.provider.copy_bytes_max && !prefers_parts)
+    /// Returns whether to copy an object in one request.
+    fn copies_in_one_request(&self, source: &Head) -> bool {
+        let length = source.version.length;
+        let gains_from_parts = length >= PARALLEL_COPY_BYTES_MIN && !self.needs_one_request(source);
+        self.has(Quirk::NoPartCopy) || !(self.needs_parts(length) || gains_from_parts)
+    }
+
+    /// Returns whether the store's limit rules out one request, or the mount has chosen parts by setting their size.
+    fn needs_parts(&self, length: u64) -> bool {
+        length > self.provider.copy_bytes_max || (self.options.has_part_size() && length > self.copy_part_bytes())
+    }
+
+    /// Returns whether a copy in parts would lose something: an ETag that programs use as the MD5 of the content, or
+    /// metadata that the store cannot put into a header.
+    fn needs_one_request(&self, source: &Head) -> bool {
+        let has = |suffix| source.headers.contains_key(self.provider.header(suffix));
+        let is_tag_opaque = self.has_kms_key(source) || has("server-side-encryption-customer-algorithm");
+        let has_md5_form = matches!(&source.version.fingerprint, Some(Fingerprint::Etag(tag)) if looks_like_md5(tag));
+        (has_md5_form && !is_tag_opaque) || has("missing-meta")
+    }
+
+    fn has_kms_key(&self, object: &Head) -> bool {
+        let algorithm = text(&object.headers, &self.provider.header("server-side-encryption"));
+        algorithm.is_some_and(|algorithm| algorithm.to_ascii_lowercase().contains("kms"))
     }
 }
 
@@ -154,10 +176,13 @@ impl CopyJob<'_> {
             checked => checked?,
         }
         let mut uploads = 0;
-        while !bucket.copies_in_one_request(self.source.version.length) {
+        let needs_parts = bucket.needs_parts(self.source.version.length);
+        while !bucket.copies_in_one_request(&self.source) {
             uploads += 1;
-            match self.in_parts(bucket.copy_part_bytes()).await {
+            match self.in_parts(needs_parts).await {
                 Err(error) if error.is_unsupported() => break,
+                // The credential may be allowed to copy, but not to read tags or to start an upload.
+                Err(error) if !needs_parts && matches!(error.failure(), Failure::Refused { .. }) => break,
                 Err(error) if is_conflict(&error) && uploads < UPLOADS_MAX => {}
                 outcome => return outcome,
             }
@@ -195,7 +220,7 @@ impl CopyJob<'_> {
                 ..self.copy_with_tag(bare_tag(&stored.e_tag))
             })
         };
-        let copy = policy.publish(Verb::Copy, self.from, RequestCost::Bytes(self.source.version.length), send).await?;
+        let copy = policy.publish(Verb::Copy, self.from, RequestCost::Copy(self.source.version.length), send).await?;
         // Such a store gives a copy the ETag of its source, so another ETag suggests another version.
         if bucket.has(Quirk::NoMultipartSourceIfMatch) && copy.fingerprint != self.source.version.fingerprint {
             head_of_version(self.store, &self.source.version).await?;
@@ -203,14 +228,23 @@ impl CopyJob<'_> {
         if copy.mtime_ns.is_some() { Ok(copy) } else { self.with_time(copy).await }
     }
 
-    async fn in_parts(&self, initial_bytes: u64) -> Result<ObjectVersion, UfsError> {
+    async fn in_parts(&self, needs_parts: bool) -> Result<ObjectVersion, UfsError> {
         let mut headers = self.storage_headers();
         headers.extend(self.content_headers().await?);
-        let mut upload = Multipart::begin(self.store, Verb::Copy, self.to, headers.clone(), None).await?;
-        match self.fill_and_complete(&mut upload, initial_bytes).await {
+        // One request would also keep tags that the store has not announced.
+        if !needs_parts && !self.reports_tags() {
+            match self.tagging_header().await {
+                Err(error) if error.is_unsupported() => {}
+                tags => headers.extend(tags?),
+            }
+        }
+        let mut upload =
+            Multipart::begin(self.store, Verb::Copy, self.to, headers.clone(), self.store.policy.copy_log()).await?;
+        match self.fill_and_complete(&mut upload).await {
             Ok(tag) => {
                 upload.completed().await;
-                if self.reports_tags() && may_drop_tags(&self.source.headers) {
+                let has_tags = headers.contains_key(self.store.bucket.provider.header("tagging"));
+                if has_tags && may_drop_tags(&self.source.headers) {
                     self.store.repeat_tags(self.to, &headers).await;
                 }
                 self.with_time(self.copy_with_tag(tag)).await
@@ -222,9 +256,9 @@ impl CopyJob<'_> {
         }
     }
 
-    async fn fill_and_complete(&self, upload: &mut Multipart, initial_bytes: u64) -> Result<String, UfsError> {
+    async fn fill_and_complete(&self, upload: &mut Multipart) -> Result<String, UfsError> {
         let source = &self.source.version;
-        let size = part_bytes(initial_bytes, Some(source.length), 0);
+        let size = part_bytes(self.store.bucket.copy_part_bytes(), Some(source.length), 0);
         for index in 0..source.length.div_ceil(size) {
             let range = index * size..source.length.min((index + 1) * size);
             upload.add_part(|target, number| copy_part(target, number, source.clone(), range)).await?;
@@ -273,9 +307,8 @@ impl CopyJob<'_> {
         let options = &bucket.options;
         let mut headers = self.vendor_headers(&["storage-class", "website-redirect-location"]);
         // A source with a KMS key keeps it. Otherwise the mount's encryption, if any, is at least as strong.
-        let algorithm = text(&self.source.headers, &bucket.provider.header("server-side-encryption"));
         let is_unconfigured = options.encryption.is_empty() && options.customer_key.is_empty();
-        if is_unconfigured || algorithm.is_some_and(|algorithm| algorithm.to_ascii_lowercase().contains("kms")) {
+        if is_unconfigured || bucket.has_kms_key(&self.source) {
             headers.extend(self.vendor_headers(&["server-side-encryption"]));
         } else {
             headers.extend(options.encryption.clone());
@@ -364,7 +397,7 @@ pub(super) async fn copy_part(
         return Ok(Receipt { number, tag: String::new(), crc32c: None });
     }
     let send = || call.document::<xml::Stored>("CopyPartResult");
-    let stored = policy.run(Verb::Copy, &target.key, RequestCost::Bytes(range.end - range.start), send).await;
+    let stored = policy.run(Verb::Copy, &target.key, RequestCost::Copy(range.end - range.start), send).await;
     if stored.as_ref().is_err_and(UfsError::is_unsupported) {
         bucket.learn(Quirk::NoPartCopy);
     }

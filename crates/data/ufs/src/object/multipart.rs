@@ -6,6 +6,7 @@ use super::provider::Protocol;
 use super::request::Call;
 use super::{Bucket, ObjectStore, bare_tag, xml};
 use crate::error::{Failure, UfsError, Verb};
+use crate::flow::Flow;
 use crate::key::Key;
 use crate::layered::RequestCost;
 use crate::store::Condition;
@@ -33,6 +34,8 @@ const CREATE_TIMEOUT: Duration = Duration::from_secs(300);
 const ABORT_TRIES: u32 = 10;
 const ABORT_TIMEOUT: Duration = Duration::from_secs(15);
 const ABORT_BACKOFF: types::Backoff = types::Backoff::new(Duration::from_millis(500), Duration::MAX);
+/// How often a writer that waits for its parts checks whether it may send more of them.
+const WIDTH_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The error code of a completion that raced with another request. The upload can never be completed afterwards.
 const CONFLICT_CODE: &str = "ConditionalRequestConflict";
 
@@ -150,14 +153,46 @@ impl Multipart {
     where
         F: Future<Output = Result<Receipt, UfsError>> + Send + 'static,
     {
+        self.wait_for_slot().await?;
+        self.start_part(send)
+    }
+
+    /// Waits until fewer than a fixed number of parts are in flight.
+    pub async fn wait_for_slot(&mut self) -> Result<(), UfsError> {
+        self.drain_to(self.chosen_width().unwrap_or(Flow::INITIAL_STREAM_WIDTH).saturating_sub(1)).await
+    }
+
+    /// Waits until fewer parts are in flight than the link can use, or than a user has chosen.
+    pub async fn wait_for_link(&mut self) -> Result<(), UfsError> {
+        let uploads = self.target.store.policy.uploads().filter(|_| self.chosen_width().is_none());
+        let Some(uploads) = uploads.cloned() else { return self.wait_for_slot().await };
+        loop {
+            let width = uploads.stream_width();
+            self.drain_to(usize::MAX).await?;
+            if self.in_flight() == width {
+                uploads.record_limited_stream();
+            }
+            if let Ok(drained) = timeout(WIDTH_CHECK_INTERVAL, self.drain_to(width - 1)).await {
+                return drained;
+            }
+        }
+    }
+
+    fn chosen_width(&self) -> Option<usize> {
+        let store = &self.target.store;
+        store.bucket.options.parts_in_flight.or_else(|| store.policy.parts_in_flight())
+    }
+
+    /// Starts `send` with the next part number, however many parts are in flight.
+    pub fn start_part<F>(&mut self, send: impl FnOnce(Arc<Target>, u64) -> F) -> Result<(), UfsError>
+    where
+        F: Future<Output = Result<Receipt, UfsError>> + Send + 'static,
+    {
         if self.part_count == PARTS_MAX {
             let message =
                 format!("the file exceeds the store's limit of {PARTS_MAX} parts; split it or raise the part size");
             return Err(self.target.error(Failure::BadRequest { words: message }));
         }
-        let store = &self.target.store;
-        let slots = store.bucket.options.parts_in_flight.unwrap_or_else(|| store.policy.parts_in_flight());
-        self.drain_to(slots - 1).await?;
         self.part_count += 1;
         self.in_flight.spawn(send(self.target.clone(), self.part_count));
         Ok(())

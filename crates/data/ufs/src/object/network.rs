@@ -3,7 +3,9 @@
 //! Each store has its own connection pools, so a slow store does not delay another. The client follows no redirects,
 //! because a signed request must not go to another host.
 
-mod linger;
+mod addresses;
+mod sending;
+mod socket;
 
 use super::fail::{unreachable, with_causes};
 use super::options::Proxy;
@@ -12,11 +14,14 @@ use super::relay::LiveBody;
 use super::s3::host_of;
 use super::transport::content_length;
 use crate::error::Failure;
+use crate::flow::Watch;
+use addresses::Addresses;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use http::{Request, Response};
 use reqwest::{Certificate, ClientBuilder};
+use sending::Sending;
 use std::convert::identity;
 use std::error::Error;
 use std::sync::Arc;
@@ -30,7 +35,7 @@ const IDLE_CONNECTIONS_MAX: usize = 128;
 /// Idle connections are closed before servers close them, which most do after a minute.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long the kernel retransmits a change that the store's host has not acknowledged. Without this limit, the
-/// change of a deposed leader could outlast a partition and undo a later write. `linger` covers a process that has died.
+/// change of a deposed leader could outlast a partition and undo a later write. `socket` covers a process that has died.
 #[cfg(target_os = "linux")]
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// A body of this size fits the receive window of a store that is too busy to read it.
@@ -80,14 +85,18 @@ pub(super) fn client_trusting(
 ) -> Result<Arc<dyn Transport>, String> {
     // This fails only if the same provider is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
+    let addresses = Addresses::default();
     let builder = || {
+        let learner = addresses.clone();
+        let connect = move |connecting| learner.clone().learn_from(socket::configure(connecting), socket::peer_of);
         let builder = reqwest::Client::builder()
             .redirect(reqwest::redirect::Policy::none())
             .tls_certs_merge(authorities.iter().cloned())
             .connect_timeout(CONNECT_TIMEOUT)
             .pool_idle_timeout(IDLE_TIMEOUT)
             .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX)
-            .connector_layer(MapFutureLayer::new(linger::abort_on_close))
+            .dns_resolver(addresses.clone())
+            .connector_layer(MapFutureLayer::new(connect))
             .tcp_nodelay(true);
         let Some(Proxy(proxy)) = proxy.cloned() else { return builder };
         // Requests to an instance's metadata service must not go through the proxy.
@@ -124,14 +133,18 @@ struct Network {
 #[async_trait]
 impl Transport for Network {
     async fn fetch(&self, request: Request<Chunks>) -> Result<Response<Body>, Failure> {
-        let (mut parts, mut chunks) = request.into_parts();
+        let (mut parts, chunks) = request.into_parts();
         let is_large = content_length(&parts.headers) > Some(SMALL_BODY_BYTES_MAX);
         let client = if parts.method.is_safe() || is_large { &self.transfers } else { &self.changes };
         let spilled = parts.extensions.remove().map(Part::into_stream);
-        let body = match spilled.or_else(|| parts.extensions.remove().map(LiveBody::into_stream)) {
-            Some(part) => reqwest::Body::wrap_stream(part),
-            None if chunks.len() > 1 => reqwest::Body::wrap_stream(stream::iter(chunks).map(std::io::Result::Ok)),
-            None => chunks.pop().unwrap_or_default().into(),
+        let streamed = spilled.or_else(|| parts.extensions.remove().map(LiveBody::into_stream));
+        let sending = Watch::current().filter(|_| is_large).map(Sending::new);
+        let body = match streamed {
+            None if !is_large => chunks.concat().into(),
+            streamed => {
+                let body = streamed.unwrap_or_else(|| stream::iter(chunks).map(Ok).boxed());
+                reqwest::Body::wrap_stream(if let Some(sending) = &sending { sending.track(body) } else { body })
+            }
         };
         let sent = client.request(parts.method, parts.uri.to_string()).headers(parts.headers).body(body).send().await;
         // The host is named so that a wrong endpoint is visible. The rest of the URL may contain a token.

@@ -9,6 +9,7 @@ use super::request::Head;
 use super::transport::{crc32c_of, crc64_of, text};
 use super::{ObjectStore, bare_tag, checksum, copy, header_tag, info, read};
 use crate::error::{Failure, UfsError, Verb};
+use crate::flow::Slot;
 use crate::key::Key;
 use crate::layered::RequestCost;
 use crate::store::{COPIED_PREFIX_BYTES_MIN, Condition, ObjectInfo, WriteOptions, Writer};
@@ -38,6 +39,8 @@ pub(super) struct ObjectWriter {
     headers: HeaderMap,
     buffer: PartBuffer,
     upload: Option<Multipart>,
+    /// The turn of a single PUT, once it has waited for one.
+    slot: Option<Slot>,
     /// Length and CRC-64/XZ of the parts taken from `buffer`.
     length: u64,
     crc64: u64,
@@ -85,6 +88,7 @@ impl ObjectWriter {
             headers,
             buffer,
             upload: None,
+            slot: None,
             length: 0,
             crc64: 0,
             prefix_bytes: None,
@@ -151,11 +155,25 @@ impl ObjectWriter {
             Digest::Crc
         };
         let upload = self.upload.insert(upload);
-        upload.add_part(|target, number| send_part(target, number, part, digest)).await?;
+        // Without a budget, nothing else would bound the memory of a wide upload.
+        if self.options.buffers.is_some() {
+            upload.wait_for_link().await?;
+        } else {
+            upload.wait_for_slot().await?;
+        }
+        upload.start_part(|target, number| send_part(target, number, part, digest))?;
         Ok(upload)
     }
 
+    async fn wait_for_single_put(&mut self) {
+        if self.slot.is_none() {
+            self.slot = self.store.policy.wait_for_turn(self.buffer.length()).await;
+        }
+    }
+
     async fn finish_single(&mut self) -> Result<ObjectInfo, UfsError> {
+        self.wait_for_single_put().await;
+        let slot = self.slot.take();
         let part = self.take_part();
         let bucket = &self.store.bucket;
         let call = bucket.call(Verb::Write, Method::PUT, &self.key).headers(&self.headers);
@@ -167,7 +185,9 @@ impl ObjectWriter {
             }
             call.send_if(Mutation::Put, &self.options.condition).await
         };
-        match self.store.policy.publish(Verb::Write, &self.key, RequestCost::Bytes(part.length), put).await {
+        let outcome = self.store.policy.publish(Verb::Write, &self.key, RequestCost::Put(part.length), put).await;
+        drop(slot);
+        match outcome {
             Ok(response) => {
                 let written = match self.confirmed_by(response.headers(), &part).await {
                     Some(written) => written,
@@ -386,7 +406,8 @@ pub(super) async fn send_part(
             Protocol::Blob => Ok(String::new()),
         }
     };
-    let tag = target.store.policy.run(Verb::Write, &target.key, RequestCost::Bytes(part.length), send).await?;
+    let _slot = target.store.policy.wait_for_turn(part.length).await;
+    let tag = target.store.policy.run(Verb::Write, &target.key, RequestCost::Part(part.length), send).await?;
     Ok(Receipt {
         number,
         tag,
@@ -457,6 +478,8 @@ impl Writer for ObjectWriter {
         self.begin_call()?;
         if self.upload.is_some() {
             self.finish_parts().await?;
+        } else {
+            self.wait_for_single_put().await;
         }
         self.is_usable = true;
         Ok(())
@@ -478,6 +501,7 @@ impl Writer for ObjectWriter {
     async fn abort(&mut self) -> Result<(), UfsError> {
         self.is_usable = false;
         drop(self.buffer.take());
+        self.slot = None;
         match self.upload.take() {
             Some(upload) => upload.abort().await,
             None => Ok(()),

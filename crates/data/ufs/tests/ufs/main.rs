@@ -5,5 +5,6 @@ mod cos;
 mod layered;
 mod local;
 mod s3;
+mod silence;
 mod support;
 mod uploads;

@@ -124,6 +124,7 @@ impl Task<'_> {
         let mut write = Write::open(&self.runner.service.writes, self.caller.clone(), &target).await?;
         let sealed = async {
             let crc32c = self.read_blocks(file, Some(&mut write)).await?;
+            write.flush_last().await?;
             let request = SealCopyRequest { worker: self.runner.worker(), task: self.id, crc32c };
             self.runner.link().seal_copy(request).await.map(|()| crc32c)
         };

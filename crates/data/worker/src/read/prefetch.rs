@@ -191,7 +191,9 @@ impl BlockRead {
         // stream that returns from other workers has been sequential for a block already.
         let skips_ramp_up = spec.is_load || spec.positioned || (spec.offset == 0 && reads.history.follows(spec.block));
         let read_bytes = if skips_ramp_up { self.end_offset } else { self.next_offset } - spec.offset;
-        let window = Window::new(reads.store.clone(), Arc::clone(file), self.file_offset(self.next_offset), read_bytes);
+        let downloads = reads.fetcher.downloads(file.mount).await?;
+        let position = self.file_offset(self.next_offset);
+        let window = Window::new(reads.store.clone(), downloads, Arc::clone(file), position, read_bytes);
         self.prefetch.window = Some(Box::new(window));
         Ok(())
     }

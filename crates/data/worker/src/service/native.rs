@@ -135,6 +135,10 @@ impl WriteSink for NativeWrite {
         self.write.flush().await.map_err(write_status)
     }
 
+    async fn flush_last(&mut self) -> Result<u64, Status> {
+        self.write.flush_last().await.map_err(write_status)
+    }
+
     async fn commit(self: Box<Self>) -> Result<u64, Status> {
         let NativeWrite { write, tasks, .. } = *self;
         let committed = tasks.spawn(write.commit()).await;

@@ -37,6 +37,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio_util::task::TaskTracker;
 use types::{BlockId, Fingerprint, MountId};
+use ufs::{Flow, Priority};
 use verify::ObjectChecks;
 use window::Reservation;
 
@@ -190,7 +191,10 @@ impl Fetcher {
         }
         let FetchRequest { origin, block_range, lease, is_load, .. } = request;
         let plan = FetchPlan { block, origin, key, block_range, lease, may_merge, is_load };
-        let fetch = SharedFetch::new(pieces, detached_end, plan.origin.clone(), plan.cache_mode());
+        let fetch = SharedFetch::new(pieces, detached_end, plan.origin.clone(), plan.cache_mode(), plan.priority());
+        if !is_prefetch && !is_load {
+            fetch.priority.raise(Priority::Reader);
+        }
         Ok(Attached::Subscribed(self.start(table, fetch, plan, piece)))
     }
 
@@ -215,7 +219,8 @@ impl Fetcher {
         }
         let plan =
             FetchPlan { block, origin, key, block_range: file.range_of(block), lease, may_merge: false, is_load };
-        let fetch = SharedFetch::new(pieces.clone(), pieces.start, plan.origin.clone(), plan.cache_mode());
+        let fetch =
+            SharedFetch::new(pieces.clone(), pieces.start, plan.origin.clone(), plan.cache_mode(), plan.priority());
         let subscription = self.start(table, fetch.with_reservation(reservation), plan, pieces.start);
         Some((pieces, subscription))
     }
@@ -255,6 +260,11 @@ impl Fetcher {
     /// Returns whether an object can be read in ranges without losing a checksum verification.
     pub async fn splits_whole_read(&self, mount: MountId, version: &Fingerprint) -> Result<bool, WorkerError> {
         Ok(self.inner.mounts.get_unchecked(mount).await?.store.splits_whole_read(version))
+    }
+
+    /// Returns the downloads from the store of a mount.
+    pub async fn downloads(&self, mount: MountId) -> Result<Arc<Flow>, WorkerError> {
+        Ok(Arc::clone(self.inner.mounts.get_unchecked(mount).await?.layered.downloads()))
     }
 
     /// Prefetches a byte range of a file in the background. Parts that fail or exceed [`PREDICTED_FETCHES_MAX`] are

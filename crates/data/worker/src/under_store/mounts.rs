@@ -33,13 +33,14 @@ pub fn open_described(info: &MountInfo) -> Result<Arc<dyn UnderStore>, UfsError>
 #[derive(Clone)]
 pub struct Mounted {
     pub store: Arc<dyn UnderStore>,
+    /// The same store, for its flows and for reads with a priority.
+    pub layered: Arc<Layered>,
     /// The same store without retries, deadlines and queues, for probes.
     pub(super) direct: Arc<dyn UnderStore>,
     pub(super) reachability: Arc<Reachability>,
     pub(super) info: Arc<MountInfo>,
     /// When a local store was last compared with the leader's.
     compared_at: Arc<Mutex<Option<Monotonic>>>,
-    requests: Arc<ufs::Metrics>,
     fetched_at: Monotonic,
     /// The value of [`Mounts::generation`] before the settings were fetched.
     generation: u64,
@@ -61,6 +62,13 @@ impl Mounted {
 
     pub fn read_only(&self) -> bool {
         self.info.read_only
+    }
+
+    /// Returns whether a transfer has advanced within `duration`.
+    pub(super) fn has_advanced_within(&self, duration: Duration) -> bool {
+        [self.layered.downloads(), self.layered.uploads()]
+            .iter()
+            .any(|flow| flow.silence().is_some_and(|silence| silence < duration))
     }
 
     fn has_settings_of(&self, info: &MountInfo) -> bool {
@@ -135,15 +143,23 @@ impl Mounts {
     /// Returns the mounts whose stores have left all requests without a useful response for `duration`.
     pub(super) fn silent_for(&self, duration: Duration) -> Vec<MountId> {
         let now = self.clock.monotonic();
-        let is_silent =
-            |mounted: &Mounted| mounted.reachability.silent_since().is_some_and(|since| now - since >= duration);
+        let is_silent = |mounted: &Mounted| {
+            let is_unanswered = mounted.reachability.silent_since().is_some_and(|since| now - since >= duration);
+            is_unanswered && !mounted.has_advanced_within(duration)
+        };
         self.open.lock().iter().filter(|(_, mounted)| is_silent(mounted)).map(|(mount, _)| *mount).collect()
+    }
+
+    /// Returns how long no upload, or no download, of a mount has advanced. Returns `None` if none ever has.
+    pub fn silence(&self, mount: MountId, is_upload: bool) -> Option<Duration> {
+        let store = Arc::clone(&self.open.lock().get(&mount)?.layered);
+        if is_upload { store.uploads() } else { store.downloads() }.silence()
     }
 
     /// Returns the read requests of each store since the last call.
     pub fn take_loads(&self) -> Vec<StoreLoad> {
         let take = |(mount, mounted): (&MountId, &Mounted)| {
-            let load = mounted.requests.take_read_load();
+            let load = mounted.layered.metrics().take_read_load();
             StoreLoad { mount: mount.0, reads: load.reads, throttled_reads: load.throttled_reads }
         };
         self.open.lock().iter().map(take).filter(|load| load.reads > 0).collect()
@@ -194,11 +210,11 @@ impl Mounts {
         let layered =
             Layered::new(Arc::clone(&direct), self.options.clone(), Arc::clone(&self.clock), Arc::clone(&self.entropy));
         let layered = layered.metered(Arc::clone(&self.metrics.spaces.stats_of_mount(mount).usage));
-        let layered = layered.rate_limited(Arc::clone(&self.rates), mount);
+        let layered = Arc::new(layered.rate_limited(Arc::clone(&self.rates), mount));
         let reachability = Arc::clone(layered.reachability());
         let mounted = Mounted {
-            requests: Arc::clone(layered.metrics()),
-            store: Arc::new(layered),
+            store: layered.clone(),
+            layered,
             direct,
             reachability,
             info: Arc::new(info),

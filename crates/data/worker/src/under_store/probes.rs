@@ -130,6 +130,8 @@ impl StoreProber {
                 Ok(Ok(())) if started.elapsed() <= QUICK => ProbeResult::Quick,
                 Ok(Ok(())) => ProbeResult::Slow,
                 Ok(Err(error)) if error.kind() == ErrorKind::Busy => ProbeResult::Slow,
+                // The probe waits behind this worker's own transfers.
+                Err(_) if mounted.has_advanced_within(QUICK) => ProbeResult::Slow,
                 Ok(Err(_)) | Err(_) => ProbeResult::Failed,
             };
             if self.record(mount, mounted, result) && result == ProbeResult::Failed {

@@ -104,7 +104,9 @@ impl Assembly {
             limit_setting: Some("goosefs.worker.ufs.read.concurrency"),
             read_timeout: config.fetch_timeout,
             write_timeout: config.fetch_timeout,
+            writes_max: config.fetches_per_store.max(LayerOptions::default().writes_max),
             parts_in_flight: config.write_parallelism,
+            ranges_in_flight: config.read_parallelism,
             ..LayerOptions::default()
         };
         let mounts = Arc::new(Mounts::new(

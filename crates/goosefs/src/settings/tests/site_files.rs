@@ -190,5 +190,5 @@ fn transfer_parallelism_is_configurable() {
          goosefs.worker.ufs.write.parallelism=7",
     );
     let (master, worker) = (roles::master(&settings).expect("a master"), roles::worker(&settings).expect("a worker"));
-    assert_eq!((master.rename_parallelism, worker.read_parallelism, worker.write_parallelism), (3, 5, 7));
+    assert_eq!((master.rename_parallelism, worker.read_parallelism, worker.write_parallelism), (3, Some(5), Some(7)));
 }

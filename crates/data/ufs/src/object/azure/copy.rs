@@ -28,7 +28,7 @@ pub(in crate::object) async fn copy_blob(
     length: u64,
 ) -> Result<ObjectVersion, UfsError> {
     let send = || call.send_if(Mutation::Copy, condition);
-    let response = store.policy.publish(Verb::Copy, call.key, RequestCost::Bytes(length), send).await?;
+    let response = store.policy.publish(Verb::Copy, call.key, RequestCost::Copy(length), send).await?;
     let headers = response.headers();
     if field(headers, COPY_STATUS) != "success" {
         return wait_for_copy(store, call, field(headers, COPY_ID)).await;
@@ -73,7 +73,7 @@ async fn wait_for_copy(store: &ObjectStore, call: &Call<'_>, id: &str) -> Result
 
 /// Sends Put Block From URL for `length` bytes. Fails as `Unsupported` if the caller should send the bytes instead.
 pub(in crate::object) async fn copy_block(store: &ObjectStore, call: &Call<'_>, length: u64) -> Result<(), UfsError> {
-    let copied = store.policy.run(Verb::Copy, call.key, RequestCost::Bytes(length), || call.send()).await;
+    let copied = store.policy.run(Verb::Copy, call.key, RequestCost::Copy(length), || call.send()).await;
     copied.map(drop).map_err(|error| match error.failure() {
         // Azure reads the source like a client, so the account's firewall or its policy on SAS tokens may refuse it.
         Failure::Refused { words } | Failure::BadRequest { words } => {

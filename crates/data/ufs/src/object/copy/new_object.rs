@@ -83,7 +83,7 @@ impl ObjectStore {
         }
         // More stores enforce a condition on the completion of an upload than on a copy.
         let is_single =
-            source.length == 0 || (self.bucket.copies_in_one_request(source.length) && condition == Condition::Any);
+            source.length == 0 || (self.bucket.copies_in_one_request(&job.source) && condition == Condition::Any);
         if is_single && !is_blob {
             // MinIO drops this header unless the request repeats it.
             if !directives.replaces_headers && job.source.headers.contains_key("expires") {
@@ -166,7 +166,7 @@ impl Writer for SingleCopy {
             store.bucket.check_condition(to, condition).await?;
             call.parse::<xml::Stored>("CopyObjectResult", &call.send_if(Mutation::Copy, condition).await?)
         };
-        let stored = store.policy.publish(Verb::Copy, to, RequestCost::Bytes(source.length), send).await?;
+        let stored = store.policy.publish(Verb::Copy, to, RequestCost::Copy(source.length), send).await?;
         if *repeats_tags {
             store.repeat_tags(to, headers).await;
         }

@@ -46,7 +46,7 @@ async fn read_range(store: &ObjectStore, source: &ObjectVersion, range: Range<u6
     let key = Key::unchecked(&source.key);
     let fetch =
         || async { read::open(&store.bucket, &key, range.clone(), source.fingerprint.as_ref()).await?.collect().await };
-    store.policy.run(Verb::Read, &key, RequestCost::Bytes(range.end - range.start), fetch).await
+    store.policy.run(Verb::Read, &key, RequestCost::Metadata, fetch).await
 }
 
 impl CopyJob<'_> {
@@ -57,6 +57,7 @@ impl CopyJob<'_> {
         let options = WriteOptions {
             condition: self.condition.clone(),
             length_hint: Some(source.length),
+            log: self.store.policy.copy_log(),
             ..WriteOptions::default()
         };
         let mut writer = ObjectWriter::with_headers(self.store, self.to, options, headers);

@@ -5,6 +5,7 @@
 //! If the live request fails or is not confirmed, the part is sent again from a buffer, with its MD5.
 
 use crate::error::{Failure, UfsError, Verb};
+use crate::flow::{Role, Watch};
 use crate::layered::RequestCost;
 use crate::object::bare_tag;
 use crate::object::multipart::Target;
@@ -21,7 +22,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
 
 /// A larger part is not buffered if the store is known to confirm live requests. After a failure, its sender repeats it.
 const BUFFERED_BYTES_MAX: u64 = 128 << 20;
@@ -65,6 +65,7 @@ pub struct PartWriter {
 struct LiveRequest {
     chunks: mpsc::Sender<Bytes>,
     last_byte: Bytes,
+    watch: Watch,
     /// The one task that sends the request, and returns the ETag.
     task: JoinSet<Result<String, UfsError>>,
 }
@@ -101,7 +102,7 @@ impl PartWriter {
             if self.written_bytes == self.length {
                 live.last_byte = chunk.split_off(chunk.len() - 1);
             }
-            if live.chunks.send_timeout(chunk, STALL_TIMEOUT).await.is_err() {
+            if !live.send(chunk).await {
                 let live = self.live.take().expect("it was just used");
                 let cause = live.response(&self.target, Duration::from_secs(1)).await.err();
                 self.abandon_live(cause.unwrap_or_else(|| self.length_error()))?;
@@ -130,7 +131,7 @@ impl PartWriter {
         }
         if let Some(live) = self.live.take() {
             // If the request has ended, its response has the cause.
-            live.chunks.send_timeout(live.last_byte.clone(), STALL_TIMEOUT).await.ok();
+            live.send(live.last_byte.clone()).await;
             match live.response(&self.target, RESPONSE_TIMEOUT).await {
                 Ok(tag) if u128::from_str_radix(&tag, 16) == Ok(u128::from_be_bytes(md5)) => {
                     self.record(PartEtags::Confirm);
@@ -147,7 +148,8 @@ impl PartWriter {
         let part = self.buffer.take().expect("a part without a live request is buffered").take();
         let call = part.attach_with_known_md5(self.target.part_call(self.number), md5);
         let Target { store, key, .. } = &*self.target;
-        store.policy.run(Verb::Write, key, RequestCost::Bytes(self.length), || send(&call)).await
+        let _slot = store.policy.wait_for_turn(self.length).await;
+        store.policy.run(Verb::Write, key, RequestCost::Part(self.length), || send(&call)).await
     }
 
     /// Continues with the buffer after the live request failed with `cause`. Returns `cause` if there is no buffer.
@@ -177,20 +179,34 @@ impl LiveRequest {
     fn start(target: Arc<Target>, number: u64, length: u64) -> LiveRequest {
         let (chunks, body) = mpsc::channel(QUEUED_CHUNKS);
         let mut task = JoinSet::new();
-        task.spawn(async move {
+        // Its sender sets the pace, so the request says nothing about the link.
+        let watch = Watch::new(target.store.policy.uploads().cloned().map_or(Role::None, Role::Progress));
+        task.spawn(watch.scope(async move {
             let mut call = target.part_call(number).header(CONTENT_LENGTH, length.to_string());
             call.extensions.insert(LiveBody(Arc::new(Mutex::new(body))));
             send(&call).await
-        });
-        LiveRequest { chunks, last_byte: Bytes::new(), task }
+        }));
+        LiveRequest { chunks, last_byte: Bytes::new(), watch, task }
+    }
+
+    /// Queues a chunk. Returns false if the request has ended or stalled.
+    async fn send(&self, chunk: Bytes) -> bool {
+        tokio::select! {
+            biased;
+            sent = self.chunks.send(chunk) => sent.is_ok(),
+            () = self.watch.silent_for(STALL_TIMEOUT) => false,
+        }
     }
 
     async fn response(mut self, target: &Target, limit: Duration) -> Result<String, UfsError> {
         drop(self.chunks);
-        match timeout(limit, self.task.join_next()).await {
-            Ok(Some(Ok(response))) => response,
-            Ok(_) => Err(target.error(Failure::Internal { words: "the upload of a part was interrupted".into() })),
-            Err(_) => Err(target.error(crate::layered::timed_out(limit.max(STALL_TIMEOUT)))),
+        tokio::select! {
+            biased;
+            ended = self.task.join_next() => match ended {
+                Some(Ok(response)) => response,
+                _ => Err(target.error(Failure::Internal { words: "the upload of a part was interrupted".into() })),
+            },
+            () = self.watch.silent_for(limit) => Err(target.error(crate::layered::timed_out(limit.max(STALL_TIMEOUT)))),
         }
     }
 }

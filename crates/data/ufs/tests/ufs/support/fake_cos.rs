@@ -17,6 +17,8 @@ pub enum Fault {
     /// Responds with this status and error code.
     Refuse(u16, &'static str),
     Delay(Duration),
+    /// Responds at once, and waits this long before each chunk of the body.
+    Trickle(Duration),
     /// Carries out the request, then responds with a server error.
     LoseResponse,
 }
@@ -85,11 +87,13 @@ impl FakeCos {
     pub fn open_uploads(&self) -> usize {
         self.0.lock().expect("no panic").uploads.len()
     }
-    async fn respond(&self, request: Request<Chunks>) -> FakeResponse {
+    pub fn clear_faults(&self) {
+        self.0.lock().expect("no panic").faults.clear();
+    }
+    async fn respond(&self, request: Request<Chunks>, fault: Option<Fault>) -> FakeResponse {
         let state = || self.0.lock().expect("no panic");
-        let fault = state().record(&request);
         match fault {
-            None => {}
+            None | Some(Fault::Trickle(_)) => {}
             Some(Fault::Refuse(status, code)) => return refuse(status.try_into().expect("a status"), code),
             Some(Fault::Delay(delay)) => {
                 let _delayed = state().begin_delay();
@@ -122,7 +126,8 @@ impl Transport for FakeCos {
     async fn fetch(&self, request: Request<Chunks>) -> Result<Response<Body>, Failure> {
         let is_head = request.method() == Method::HEAD;
         let metadata = self.0.lock().expect("no panic").exchange_metadata(&request);
-        let mut fake_response = self.respond(request).await;
+        let fault = self.0.lock().expect("no panic").record(&request);
+        let mut fake_response = self.respond(request, fault).await;
         let mut response = Response::builder().status(fake_response.status);
         response.headers_mut().expect("a valid status").extend(metadata);
         let mut has_length = false;
@@ -142,7 +147,13 @@ impl Transport for FakeCos {
             let next = fake_response.body.len().min(64 << 10);
             parts.push(Ok(fake_response.body.split_to(next)));
         }
-        let body = stream::iter(parts).boxed();
+        let trickle = move |part| async move {
+            if let Some(Fault::Trickle(delay)) = fault {
+                tokio::time::timeout(delay, std::future::pending::<()>()).await.expect_err("only the timeout ends it");
+            }
+            part
+        };
+        let body = stream::iter(parts).then(trickle).boxed();
         Ok(response.body(body).expect("valid headers"))
     }
 }

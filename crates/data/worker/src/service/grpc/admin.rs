@@ -14,7 +14,7 @@ use proto::admin::{
     DirectoryUse, EvictionReportRequest, EvictionReportResponse, ExportBlockRequest, ExportBlockResponse, HeldBlock,
     HeldBlocksRequest, HeldBlocksResponse, LinkBlocksRequest, LinkBlocksResponse, PrefetchRequest, PrefetchResponse,
     ProveStoreRequest, ProveStoreResponse, ReloadSettingsRequest, ReloadSettingsResponse, StorageDirectory,
-    TransferRequest, TransferResponse,
+    StoreProgressRequest, StoreProgressResponse, TransferRequest, TransferResponse,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -71,6 +71,17 @@ impl WorkerAdmin for Admin {
             reads.prefetch(&file, block, offset..offset.saturating_add(length)).await
         };
         Ok(Response::new(PrefetchResponse { is_cached: prefetch.await.map_err(|error| status_of(&error))? }))
+    }
+
+    async fn store_progress(
+        &self,
+        request: Request<StoreProgressRequest>,
+    ) -> Result<Response<StoreProgressResponse>, Status> {
+        rpc::caller(request.extensions())?;
+        let StoreProgressRequest { mount, is_upload } = request.into_inner();
+        let silence = self.service.writes.mounts.silence(MountId(mount), is_upload);
+        let silent_ms = silence.map(|silence| u64::try_from(silence.as_millis()).unwrap_or(u64::MAX));
+        Ok(Response::new(StoreProgressResponse { silent_ms }))
     }
 
     async fn transfer(

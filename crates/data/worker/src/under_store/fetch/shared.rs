@@ -34,6 +34,7 @@ use std::ops::Range;
 use tier::PIECE_BYTES;
 use tokio::sync::Notify;
 use tokio::time::Instant;
+use ufs::{Priority, PriorityCell};
 
 /// Maximum size of a chunk. The first chunk has one piece, to minimize the time to the first byte.
 const CHUNK_PIECES_MAX: u32 = 4;
@@ -42,6 +43,9 @@ pub const UNREAD_PIECES_MAX: u32 = budget::UNCACHED_AHEAD_PIECES + CHUNK_PIECES_
 
 pub struct SharedFetch {
     origin: Origin,
+    /// A reader that waits for the fetch raises this, until all readers have left.
+    pub(super) priority: PriorityCell,
+    base_priority: Priority,
     state: Mutex<State>,
     /// Wakes the readers when a chunk arrives or is cached, or when the fetch ends.
     wake_readers: Notify,
@@ -93,7 +97,13 @@ struct Subscriber {
 }
 
 impl SharedFetch {
-    pub fn new(pieces: Range<u32>, detached_end_piece: u32, origin: Origin, cache_mode: CacheMode) -> SharedFetch {
+    pub fn new(
+        pieces: Range<u32>,
+        detached_end_piece: u32,
+        origin: Origin,
+        cache_mode: CacheMode,
+        base_priority: Priority,
+    ) -> SharedFetch {
         let state = State {
             start_piece: pieces.start,
             next_piece: pieces.start,
@@ -107,7 +117,14 @@ impl SharedFetch {
             reservation: None,
             outcome: None,
         };
-        SharedFetch { origin, state: Mutex::new(state), wake_readers: Notify::new(), wake_download: Notify::new() }
+        SharedFetch {
+            origin,
+            priority: PriorityCell::new(base_priority),
+            base_priority,
+            state: Mutex::new(state),
+            wake_readers: Notify::new(),
+            wake_download: Notify::new(),
+        }
     }
 
     /// Makes this fetch a range of a prefetch window.

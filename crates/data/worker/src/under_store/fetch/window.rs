@@ -6,6 +6,9 @@
 //! parked, and the request that starts at that offset resumes it. A read at any other offset starts
 //! with an empty window, and an abandoned window cancels its fetches.
 //!
+//! The number of ranges follows the rate that the store's [`Flow`] measures. It rises above its initial
+//! value only for a reader that waits for the store, so a slow reader holds no more than it can use.
+//!
 //! Prefetch never waits for resources. Without a free connection or enough memory a range is not
 //! started, and the reader fetches it on demand.
 
@@ -24,6 +27,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use types::{BlockId, ContainerId};
+use ufs::Flow;
 
 /// Size of one ranged request. Ranges are aligned within their block.
 pub const RANGE_BYTES: u64 = 4 << 20;
@@ -44,7 +48,8 @@ const PARKED_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Limits shared by all windows of a worker, and the parked windows.
 pub struct Windows {
-    parallelism: usize,
+    /// The number of ranges in every window, if it does not follow the measured rate.
+    parallelism: Option<usize>,
     requests: Arc<Semaphore>,
     memory_pieces: Arc<Semaphore>,
     requests_max: usize,
@@ -69,6 +74,9 @@ pub struct Reservation {
 /// The prefetch state of one sequential reader. Offsets are within the file.
 pub struct Window {
     store: BlockStore,
+    downloads: Arc<Flow>,
+    /// The most ranges that this reader has shown a use for.
+    useful_ranges: usize,
     file: Arc<ResolvedFile>,
     position: u64,
     read_bytes: u64,
@@ -94,7 +102,7 @@ impl Windows {
         // Prefetch may use half of a store's connections. The other half serves readers that are waiting.
         let requests = config.fetches_per_store / 2;
         Windows {
-            parallelism: if requests == 0 { 1 } else { config.read_parallelism.max(1) },
+            parallelism: if requests == 0 { Some(1) } else { config.read_parallelism },
             requests: Arc::new(Semaphore::new(requests)),
             dense_slots: Semaphore::new(requests - requests / 4),
             memory_pieces: Arc::new(Semaphore::new(usize::try_from(pieces).expect("a budget is below a TiB"))),
@@ -106,7 +114,7 @@ impl Windows {
     }
 
     pub fn is_enabled(&self) -> bool {
-        self.parallelism > 1
+        self.parallelism.is_none_or(|ranges| ranges > 1)
     }
 
     /// Takes the window of the read that ended at `offset` of the same object version.
@@ -168,8 +176,24 @@ impl Windows {
 
 impl Window {
     /// Opens a window at `position` for a reader that has already read `read_bytes` sequentially.
-    pub fn new(store: BlockStore, file: Arc<ResolvedFile>, position: u64, read_bytes: u64) -> Window {
-        Window { store, file, position, read_bytes, spans_reads: false, frontier: position, ranges: VecDeque::new() }
+    pub fn new(
+        store: BlockStore,
+        downloads: Arc<Flow>,
+        file: Arc<ResolvedFile>,
+        position: u64,
+        read_bytes: u64,
+    ) -> Window {
+        Window {
+            store,
+            downloads,
+            useful_ranges: Flow::INITIAL_STREAM_WIDTH,
+            file,
+            position,
+            read_bytes,
+            spans_reads: false,
+            frontier: position,
+            ranges: VecDeque::new(),
+        }
     }
 
     pub fn read_bytes(&self) -> u64 {
@@ -226,10 +250,11 @@ impl Window {
     /// fetches wait for a slow disk instead of bypassing the cache.
     pub async fn fill(&mut self, fetcher: &Fetcher, limit: u64, is_load: bool, should_cache: impl Fn(BlockId) -> bool) {
         let (windows, block_bytes) = (fetcher.windows(), self.file.block_bytes);
-        let horizon = limit.min(self.file.length).min(self.position.saturating_add(self.size_bytes(windows)));
         self.skip_to(self.position);
-        while self.frontier < horizon && self.ranges.len() + usize::from(!self.covers_position()) < windows.parallelism
-        {
+        let end = limit.min(self.file.length).min(self.position.saturating_add(self.earned_bytes()));
+        let width = windows.parallelism.unwrap_or_else(|| self.adapt_width(end));
+        let horizon = end.min(self.position.saturating_add(RANGE_BYTES.saturating_mul(width as u64)));
+        while self.frontier < horizon && self.range_count() < width {
             let Some(block) = self.file.container.block(self.frontier / block_bytes) else { return };
             let (Some(origin), block_range) = (self.file.origin(), self.file.range_of(block)) else { return };
             let (start, length) = (self.frontier - block_range.start, block_range.end - block_range.start);
@@ -261,14 +286,36 @@ impl Window {
         }
     }
 
-    /// Returns how far ahead of the position a range may start.
-    fn size_bytes(&self, windows: &Windows) -> u64 {
+    /// Returns how far ahead of the position the bytes read so far justify a range.
+    fn earned_bytes(&self) -> u64 {
         if self.read_bytes < START_BYTES.min(2 * self.file.block_bytes) {
             return 0;
         }
         let penalty = if self.store.prefetch_budget().is_overdrawn() { WASTE_PENALTY } else { 1 };
-        let size_max = RANGE_BYTES.saturating_mul(u64::try_from(windows.parallelism).unwrap_or(u64::MAX));
-        (self.read_bytes * GROWTH / penalty).min(size_max)
+        self.read_bytes * GROWTH / penalty
+    }
+
+    /// Counts the ranges of the window, and the one that the reader fetches on demand.
+    fn range_count(&self) -> usize {
+        self.ranges.len() + usize::from(!self.covers_position())
+    }
+
+    /// Returns the number of ranges for a window that may reach up to the offset `end`. Asks for more if they alone
+    /// keep the reader waiting.
+    fn adapt_width(&mut self, end: u64) -> usize {
+        let allowed = self.downloads.stream_width();
+        let width = self.useful_ranges.min(allowed);
+        let is_full = self.frontier < end && self.range_count() == width;
+        let is_waiting = || self.current().map_or(width == 1, |range| range.subscription.is_downloading());
+        if !is_full || !is_waiting() {
+            return width;
+        }
+        if width == allowed {
+            self.downloads.record_limited_stream();
+            return width;
+        }
+        self.useful_ranges = allowed;
+        allowed
     }
 
     fn unread_pieces(&self, range: &Prefetched) -> Range<u32> {

@@ -1,7 +1,7 @@
 //! Removes the leftovers of interrupted uploads: multipart uploads in object stores, and temporary
 //! files in local stores.
 
-use super::{RECORD_PREFIX, Record, Uploads};
+use super::Uploads;
 use crate::error::WorkerError;
 use crate::under_store::mounts::{Mounts, parse_key};
 use std::collections::BTreeSet;
@@ -14,6 +14,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tracing::{info, warn};
 use types::{Backoff, Clock, ErrorKind, MountId, UnixMs};
+use ufs::UploadRecord;
 
 /// Time between cleanups.
 const INTERVAL: Duration = Duration::from_secs(600);
@@ -25,7 +26,7 @@ const SWEEP_AGE_MS: i64 = 24 * 60 * 60 * 1000;
 const MOUNT_PREFIX: &str = "mount-";
 
 enum Leftover {
-    Upload(Record),
+    Upload(UploadRecord),
     TemporaryFiles(MountId),
 }
 
@@ -76,7 +77,7 @@ impl Leftover {
         };
         let mounted = match mounts.get(mount).await {
             Err(WorkerError::Master { kind: ErrorKind::NotFound, .. }) => {
-                if let Leftover::Upload(Record { key, id, .. }) = self {
+                if let Leftover::Upload(UploadRecord { key, id, .. }) = self {
                     warn!(%mount, key, id, "the namespace of an interrupted upload was deleted; abort it in the store");
                 }
                 return Ok(true);
@@ -86,7 +87,7 @@ impl Leftover {
         let failed = |source| WorkerError::StoreOpen { mount: mount.0, source };
         match self {
             _ if mounted.read_only() => Ok(false),
-            Leftover::Upload(Record { key, id, .. }) => {
+            Leftover::Upload(UploadRecord { key, id, .. }) => {
                 mounted.store.abort_upload(&parse_key(key)?, id).await.map_err(failed)?;
                 info!(%mount, key, id, "aborted an interrupted multipart upload");
                 Ok(true)
@@ -114,18 +115,9 @@ fn scan(dir: &Path, written: &BTreeSet<MountId>) -> io::Result<Vec<(PathBuf, Lef
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         if let Some(mount) = name.strip_prefix(MOUNT_PREFIX).and_then(|id| id.parse().ok()) {
             leftovers.push((path, Leftover::TemporaryFiles(MountId(mount))));
-        } else if name.starts_with(RECORD_PREFIX)
-            && let Some(record) = read_abandoned(&path)
-        {
+        } else if let Some(record) = UploadRecord::read_abandoned(&path) {
             leftovers.push((path, Leftover::Upload(record)));
         }
     }
     Ok(leftovers)
-}
-
-/// Reads a record unless its upload is running. A record that is not locked yet is still empty. Blocking.
-fn read_abandoned(path: &Path) -> Option<Record> {
-    let file = File::options().read(true).write(true).open(path).ok()?;
-    file.try_lock().ok()?;
-    serde_json::from_reader(io::BufReader::new(file)).ok()
 }

@@ -2,8 +2,10 @@ use super::*;
 use crate::budget::BUFFER_BYTES;
 use crate::worker::assembly::tests::Parts;
 use futures::FutureExt;
+use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 use types::Clock;
+use ufs::{Key, UploadRecord};
 
 #[test]
 fn uploads_leave_most_of_the_budget_to_readers() {
@@ -23,7 +25,7 @@ async fn cleanup_skips_the_records_of_running_uploads() {
     let key = Key::parse("a").expect("a key");
     let recorded = || -> Vec<String> {
         let files = fs::read_dir(&uploads.dir).expect("created").flatten().flat_map(|file| fs::read(file.path()));
-        files.flat_map(|bytes| serde_json::from_slice::<Record>(&bytes)).map(|record| record.id).collect()
+        files.flat_map(|bytes| serde_json::from_slice::<UploadRecord>(&bytes)).map(|record| record.id).collect()
     };
     let [running, crashed] = [(); 2].map(|()| uploads.options(MountId(1)).log.expect("set"));
     running.begun(&key, "running").await.expect("recorded");

@@ -15,7 +15,7 @@ use tier::PIECE_BYTES;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, timeout};
 use types::{BlockId, RateKind};
-use ufs::{Failure, Key, UfsError, UnderStore, Verb};
+use ufs::{Failure, Key, Layered, Priority, UfsError, Verb};
 
 /// Maximum concurrent cache writes of one fetch.
 const CACHE_WRITES_MAX: usize = 4;
@@ -40,6 +40,11 @@ pub struct FetchPlan {
 impl FetchPlan {
     pub fn cache_mode(&self) -> CacheMode {
         if self.lease.is_some() { CacheMode::Fill } else { CacheMode::Bypass }
+    }
+
+    /// Returns the priority that the fetch has while no reader waits for it.
+    pub fn priority(&self) -> Priority {
+        if self.is_load { Priority::Bulk } else { Priority::Prefetch }
     }
 
     /// Returns the offset of a piece within the object, limited to the end of the block.
@@ -119,7 +124,7 @@ async fn download(inner: &Inner, fetch: &SharedFetch, plan: &FetchPlan) -> Resul
     inner.metrics.fetches.inc();
     namespace_stats.record_store_request();
     let range = plan.object_offset(pieces.start)..plan.object_offset(pieces.end);
-    let mut body = open_body(inner, &*mounted.store, plan, range).await?;
+    let mut body = open_body(inner, &mounted.layered, fetch, plan, range).await?;
     let to_error = |failure| {
         let source = UfsError::new(Verb::Read, mounted.store.uri(), Some(&plan.key), failure);
         WorkerError::Store { block: plan.block, source }
@@ -188,7 +193,8 @@ async fn download(inner: &Inner, fetch: &SharedFetch, plan: &FetchPlan) -> Resul
 /// Requests a byte range of the object, unless the master has already fetched it.
 async fn open_body(
     inner: &Inner,
-    store: &dyn UnderStore,
+    store: &Layered,
+    fetch: &SharedFetch,
     plan: &FetchPlan,
     range: Range<u64>,
 ) -> Result<ResponseBody, WorkerError> {
@@ -196,7 +202,8 @@ async fn open_body(
         return Ok(ResponseBody { stream: stream::empty().boxed(), leftover: content, check: None });
     }
     let started = Instant::now();
-    let response = store.read(&plan.key, range.clone(), plan.origin.fingerprint.as_ref()).await;
+    let version = plan.origin.fingerprint.as_ref();
+    let response = store.read_with_priority(&plan.key, range.clone(), version, fetch.priority.clone()).await;
     inner.metrics.fetch_seconds.record(started.elapsed());
     let response = match response {
         Ok(response) => response,

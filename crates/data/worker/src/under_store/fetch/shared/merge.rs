@@ -104,7 +104,7 @@ mod tests {
 
     fn fetch(pieces: Range<u32>) -> Arc<SharedFetch> {
         let origin = Origin { mount: MountId(1), key: "a".to_owned(), fingerprint: None };
-        Arc::new(SharedFetch::new(pieces, 0, origin, CacheMode::Fill))
+        Arc::new(SharedFetch::new(pieces, 0, origin, CacheMode::Fill, ufs::Priority::Prefetch))
     }
 
     #[test]

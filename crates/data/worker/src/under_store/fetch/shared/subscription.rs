@@ -7,6 +7,7 @@ use bytes::Bytes;
 use std::sync::Arc;
 use tier::PIECE_BYTES;
 use tokio::time::Instant;
+use ufs::Priority;
 
 /// A reader joins a fetch that is at most this far (8 MiB) from its piece. Otherwise it starts its own fetch.
 const JOIN_DISTANCE_PIECES: u32 = 128;
@@ -67,6 +68,17 @@ impl Subscription {
         self.fetch.wait_for(&self.fetch.wake_readers, try_receive).await
     }
 
+    /// Gives the fetch at least this priority, for a reader that is about to wait for it.
+    pub fn promote(&self, priority: Priority) {
+        self.fetch.priority.raise(priority);
+    }
+
+    /// Returns whether some pieces of the fetch have yet to arrive.
+    pub fn is_downloading(&self) -> bool {
+        let state = self.fetch.state.lock();
+        state.outcome.is_none() && !state.pending_pieces().is_empty()
+    }
+
     /// Reports the position of a reader that takes `piece` from the cache. Fails like [`Subscription::check_intact`].
     pub fn advance_to(&self, piece: u32) -> Result<(), WorkerError> {
         let mut state = self.fetch.state.lock();
@@ -117,7 +129,12 @@ impl Subscription {
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        self.fetch.state.lock().subscribers.retain(|subscriber| subscriber.id != self.id);
+        let mut state = self.fetch.state.lock();
+        state.subscribers.retain(|subscriber| subscriber.id != self.id);
+        if state.subscribers.is_empty() {
+            self.fetch.priority.lower(self.fetch.base_priority);
+        }
+        drop(state);
         self.fetch.wake_download.notify_waiters();
     }
 }

@@ -81,7 +81,7 @@ async fn the_window_grows_across_block_boundaries() {
 #[tokio::test]
 async fn prefetch_is_bounded_by_parallelism_connections_and_memory() {
     let limits: [fn(&mut WorkerConfig); 3] = [
-        |config| config.read_parallelism = 3,
+        |config| config.read_parallelism = Some(3),
         |config| config.fetches_per_store = 4,
         |config| config.memory_budget_bytes = 32 * MIB,
     ];
@@ -95,7 +95,7 @@ async fn prefetch_is_bounded_by_parallelism_connections_and_memory() {
 
 #[tokio::test]
 async fn a_reader_that_leaves_cancels_its_prefetches() {
-    let file = ColdFile::new(32 * MIB, 1, |config| config.read_parallelism = 4).await;
+    let file = ColdFile::new(32 * MIB, 1, |config| config.read_parallelism = Some(4)).await;
     let read = file.read(stream(0), RANGE_BYTES).await;
     file.expect_in_flight(3).await;
     drop(read);

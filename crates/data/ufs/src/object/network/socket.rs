@@ -1,15 +1,18 @@
-//! Makes the kernel discard the unsent bytes of a connection when it is closed, also by the death of the process.
+//! Sets the options of a connection for which reqwest has no setting.
 //!
-//! After an ordinary close, the kernel keeps retransmitting. A write could then outlast a partition, and replace a
-//! later one. reqwest has no option for `SO_LINGER` and hides its sockets, so each is found by its addresses.
+//! A linger time of zero makes the kernel discard unsent bytes when the connection is closed, also by the death of the
+//! process. Otherwise a write could outlast a partition, and replace a later one. A limit on unsent bytes lets `sending`
+//! follow an upload. reqwest hides its sockets, so each is found by its addresses.
 //!
 //! A new socket gets the lowest free descriptor. The search starts at the descriptors that were next in turn while the
 //! connection was made, so its cost does not grow with the number of the server's clients.
 
+use super::sending::UNSENT_BYTES_MAX;
 use hyper_util::client::legacy::connect::{Connection, HttpInfo};
-use rustix::io::Errno;
 use rustix::net::{getpeername, getsockname, sockopt};
 use std::future::poll_fn;
+use std::io;
+use std::net::SocketAddr;
 use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
 use std::os::unix::net::UnixDatagram;
 use std::pin::pin;
@@ -20,19 +23,27 @@ const DESCRIPTORS_MAX: RawFd = 1 << 20;
 /// How far to look around an expected descriptor, because other threads open and close files meanwhile.
 const NEIGHBOURS: RawFd = 32;
 
-/// Makes a connection, and sets its linger time to zero.
-pub(super) async fn abort_on_close<C: Connection, E>(connecting: impl Future<Output = Result<C, E>>) -> Result<C, E> {
+/// Makes a connection, and sets its options.
+pub(super) async fn configure<C: Connection, E>(connecting: impl Future<Output = Result<C, E>>) -> Result<C, E> {
     let mut expected = Vec::new();
     let connection = noting_free_descriptors(connecting, &mut expected).await?;
-    let mut extras = http::Extensions::new();
-    connection.connected().get_extras(&mut extras);
-    // A connection that the peer has already reset has no addresses.
-    if let Some(addresses) = extras.get::<HttpInfo>()
-        && let Err(error) = set_linger(addresses, &expected)
+    if let Some(addresses) = addresses_of(&connection)
+        && let Err(error) = set_options(&addresses, &expected)
     {
-        tracing::warn!(%error, "cannot set SO_LINGER on a connection to an under store");
+        tracing::warn!(%error, "cannot set the options of a connection to an under store");
     }
     Ok(connection)
+}
+
+pub(super) fn peer_of(connection: &impl Connection) -> Option<SocketAddr> {
+    addresses_of(connection).map(|addresses| addresses.remote_addr())
+}
+
+/// Returns `None` for a connection that the peer has already reset.
+fn addresses_of(connection: &impl Connection) -> Option<HttpInfo> {
+    let mut extras = http::Extensions::new();
+    connection.connected().get_extras(&mut extras);
+    extras.remove()
 }
 
 /// Runs `work`, and adds the lowest free descriptor to `free` before each of its steps.
@@ -54,7 +65,7 @@ fn search_order(expected: &[RawFd]) -> impl Iterator<Item = RawFd> {
     expected.iter().copied().chain(neighbours).chain(0..DESCRIPTORS_MAX)
 }
 
-fn set_linger(addresses: &HttpInfo, expected: &[RawFd]) -> Result<(), Errno> {
+fn set_options(addresses: &HttpInfo, expected: &[RawFd]) -> io::Result<()> {
     for number in search_order(expected) {
         // SAFETY: the number is not -1. A descriptor that is closed or belongs to other code is only asked for its
         // addresses, which changes nothing. The one that matches is kept open by the caller's connection.
@@ -63,10 +74,13 @@ fn set_linger(addresses: &HttpInfo, expected: &[RawFd]) -> Result<(), Errno> {
             && let Ok(Some(peer)) = getpeername(socket)
             && peer.try_into() == Ok(addresses.remote_addr())
         {
-            return sockopt::set_socket_linger(socket, Some(Duration::ZERO));
+            sockopt::set_socket_linger(socket, Some(Duration::ZERO))?;
+            #[cfg(target_os = "linux")]
+            socket2::SockRef::from(&socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
+            return Ok(());
         }
     }
-    Err(Errno::NOTCONN)
+    Err(io::ErrorKind::NotConnected.into())
 }
 
 #[cfg(test)]

@@ -1,0 +1,81 @@
+//! Ends the wait for a worker that is silent, but not for one that waits for a slow under store.
+//!
+//! A stream cannot show that difference: a worker accepts no data while it uploads earlier parts, and sends none while
+//! its fetch is queued. So when the data timeout is about to end, the client asks the worker when its transfers with
+//! that store last advanced. The worker itself gives up a request that stays silent beside others that advance.
+
+use super::workers::Workers;
+use crate::WorkerStatus;
+use futures::future::BoxFuture;
+use proto::admin::StoreProgressRequest;
+use proto::admin::worker_admin_client::WorkerAdminClient;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+use tonic::Status;
+use types::ErrorKind;
+
+/// How long a worker may take to report its progress, unless the data timeout is shorter.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The transfers for which a request to a worker may have to wait.
+#[derive(Clone, Copy)]
+pub(crate) enum StoreTraffic {
+    None,
+    Download { mount_id: i64 },
+    Upload { mount_id: i64 },
+}
+
+impl Workers {
+    /// Runs `work`, which waits for `worker`. Fails if neither it ends nor `traffic` advances within the data timeout.
+    ///
+    /// Pass a large future by pinned reference, because an async function reserves space for its arguments twice.
+    pub(crate) async fn unless_silent<T>(
+        &self,
+        worker: &WorkerStatus,
+        traffic: StoreTraffic,
+        work: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, Status> {
+        let limit = self.data_timeout();
+        let silence = async {
+            let mut remaining = limit;
+            while !remaining.is_zero() {
+                sleep(remaining).await;
+                let report = timeout(REPORT_TIMEOUT.min(limit), self.store_silence(worker, traffic)).await;
+                remaining = report.ok().flatten().map_or(Duration::ZERO, |silence| limit.saturating_sub(silence));
+            }
+        };
+        tokio::select! {
+            biased;
+            outcome = work => outcome,
+            () = silence => Err(timed_out(limit)),
+        }
+    }
+
+    /// Returns how long `traffic` has not advanced, or `None` if the worker cannot tell. Workers before 0.6.0 cannot.
+    fn store_silence<'a>(&'a self, worker: &'a WorkerStatus, traffic: StoreTraffic) -> BoxFuture<'a, Option<Duration>> {
+        Box::pin(async move {
+            let request = match traffic {
+                StoreTraffic::None => return None,
+                StoreTraffic::Download { mount_id } => {
+                    StoreProgressRequest { mount: mount_id.cast_unsigned(), is_upload: false }
+                }
+                StoreTraffic::Upload { mount_id } => {
+                    StoreProgressRequest { mount: mount_id.cast_unsigned(), is_upload: true }
+                }
+            };
+            // A worker rejects a connection from before its restart, or whose credential has ended.
+            for _ in 0..2 {
+                let connection = self.grpc_connection(worker).await.ok()?;
+                match WorkerAdminClient::new(connection.service()).store_progress(request).await {
+                    Ok(response) => return response.into_inner().silent_ms.map(Duration::from_millis),
+                    Err(status) => self.record_failure(worker, Some(&connection), &status),
+                }
+            }
+            None
+        })
+    }
+}
+
+pub(crate) fn timed_out(limit: Duration) -> Status {
+    rpc::transport_error(ErrorKind::Unavailable, format!("the worker did not respond for {} s", limit.as_secs()))
+}
