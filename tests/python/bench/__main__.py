@@ -22,6 +22,7 @@ def parse_options(arguments: list[str]) -> argparse.Namespace:
     add("--only", action="append", metavar="PART[:ROW,...]", help="measure only these, in order (may be repeated)")
     add("--row", action="append", default=[], help="measure only this row, unless --only names rows (may be repeated)")
     harness.add_shared_options(parser)
+    add("--network", choices=harness.NETWORKS, default=harness.selected_network(), help="the network to the store")
     add("--files", type=harness.positive, help="size of `wire`, `group`, `rebuild`, `scale` and `takeover`")
     add("--failovers", type=int, default=50, help="faults in each row of `failover` (default: 50); 0 skips them")
     add("--binary", type=Path, default=os.environ.get("GOOSEFS_BIN"), help="the goosefs binary to run")
@@ -72,6 +73,7 @@ def main() -> None:
     if not options.binary or not options.binary.is_file():
         sys.exit(f"--binary or GOOSEFS_BIN must name the goosefs binary, but it is {options.binary or 'unset'}")
     os.environ["GOOSEFS_BIN"] = str(options.binary.absolute())
+    os.environ[harness.NETWORK_VARIABLE] = options.network
     os.environ["PYTHONPATH"] = str(Path(__file__).parents[1])
     os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
     harness.exit_on_signals()

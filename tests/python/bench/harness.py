@@ -1,4 +1,4 @@
-"""Runs the rows of a benchmark, each with its own MinIO server behind the standard remote store."""
+"""Runs the rows of a benchmark, each with its own MinIO server behind a simulated network."""
 
 import argparse
 import contextlib
@@ -24,6 +24,9 @@ from stores.s3 import Bucket, Server
 T = TypeVar("T")
 C = TypeVar("C", bound=Cluster)
 REPORTS = Path(os.environ.get("CARGO_TARGET_DIR") or Path(__file__).parents[3] / "target", "reports")
+# `crates/tools/testkit/src/proxy/network.rs` has their parameters.
+NETWORKS = ("standard", "office", "wide", "tail", "throttled")
+NETWORK_VARIABLE = "GOOSEFS_BENCH_NETWORK"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -43,32 +46,72 @@ class Traffic:
     """Requests by HTTP method, and body bytes."""
 
     requests: dict[str, int]
+    # The requests among them that exceeded the network's request rate.
+    refused: int
+    # The requests that `delay` or `silence` has affected.
+    faults: int
     up_bytes: int
     down_bytes: int
+    # The most connections that carried a request at once, and the most that were open.
     max_in_flight: int
+    max_connections: int
 
     @property
     def total_requests(self) -> int:
         return sum(self.requests.values())
 
 
-class RemoteStore:
-    """A proxy to a loopback port that adds 20 ms per request and allows 40 MB/s per connection."""
+def selected_network() -> str:
+    """Returns the network that `./x bench --network` has chosen."""
+    return os.environ.get(NETWORK_VARIABLE) or "standard"
 
-    def __init__(self, upstream_port: int) -> None:
-        command = [os.environ["GOOSEFS_BENCH_TOOL"], "remote-store", str(upstream_port)]
+
+def _flags(options: Mapping[str, object]) -> list[str]:
+    return [f"--{name.replace('_', '-')}={value}" for name, value in options.items()]
+
+
+class RemoteStore:
+    """A proxy that puts a loopback port behind one of `NETWORKS`.
+
+    The `rates` `link_bytes_per_s` and `connection_bytes_per_s` replace those of the network.
+
+    A fault's `selection` may have a `method`, a `target` that the path and query must contain, a number of matching
+    requests to `skip` first, and the most `times` that it applies.
+    """
+
+    def __init__(self, upstream_port: int, network: str = "standard", **rates: int) -> None:
+        command = [os.environ["GOOSEFS_BENCH_TOOL"], "remote-store", str(upstream_port), f"--network={network}"]
+        command += _flags(rates)
         self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         self.port: int = self._receive()
         self.endpoint = f"http://127.0.0.1:{self.port}"
 
     def take_traffic(self) -> Traffic:
         """Returns the traffic since the previous call."""
-        print(file=self._process.stdin, flush=True)
-        return Traffic(**self._receive())
+        return Traffic(**self._call("take-traffic"))
+
+    def traffic(self) -> Traffic:
+        """Like `take_traffic`, but keeps the counters."""
+        return Traffic(**self._call("traffic"))
+
+    def delay(self, seconds: float, **selection: str | int) -> None:
+        self._call("delay", str(round(seconds * 1000)), *_flags(selection))
+
+    def silence(self, **selection: str | int) -> None:
+        """Receives the selected requests, and never answers them."""
+        self._call("silence", *_flags(selection))
+
+    def freeze(self) -> None:
+        """Stops all traffic for good, without closing a connection. Only `close` may follow."""
+        self._process.send_signal(signal.SIGSTOP)
 
     def close(self) -> None:
         self._process.kill()
         self._process.communicate()
+
+    def _call(self, *words: str) -> Any:
+        print(*words, file=self._process.stdin, flush=True)
+        return self._receive()
 
     def _receive(self) -> Any:
         assert self._process.stdout
@@ -93,6 +136,8 @@ class Run:
         self.cleanup = cleanup
         self.shrink = shrink
         self.rounds = rounds
+        # A row may choose another network before it uses `remote`.
+        self.network = selected_network()
         self.directory = self._temporary_directory(parent)
         # The parent of a branch already watches its servers.
         if not is_branch:
@@ -106,6 +151,7 @@ class Run:
         """Returns a run that shares this bucket, but has its own directory and its own proxy to count requests."""
         run = Run(cleanup, self.directory, self.shrink, self.rounds, is_branch=True)
         run.bucket = self.bucket
+        run.network = self.network
         return run
 
     @functools.cached_property
@@ -118,7 +164,7 @@ class Run:
         return self.remote_store(self.bucket.server.port)
 
     def remote_store(self, upstream_port: int) -> RemoteStore:
-        return self.cleanup.enter_context(contextlib.closing(RemoteStore(upstream_port)))
+        return self.cleanup.enter_context(contextlib.closing(RemoteStore(upstream_port, self.network)))
 
     def start(self, cluster: C) -> C:
         """Starts a cluster that lives as long as the row."""

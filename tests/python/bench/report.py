@@ -9,7 +9,7 @@ import time
 from pathlib import Path
 
 from bench.catalog import PARTS
-from bench.harness import Figure
+from bench.harness import Figure, selected_network
 
 INTRODUCTION = """\
 # Benchmarks
@@ -41,9 +41,8 @@ class Report:
 
     def document(self) -> str:
         minutes = sum(section.seconds for section in self.sections) / 60
-        run = table(
-            ["when", "commit", "machine", "minutes"], [[self.date, self._commit, self._machine, f"{minutes:.0f}"]]
-        )
+        cells = [self.date, self._commit, self._machine, selected_network(), f"{minutes:.0f}"]
+        run = table(["when", "commit", "machine", "network", "minutes"], [cells])
         return "\n".join([INTRODUCTION, run, *(section.document() for section in self.sections)])
 
     def problem(self) -> str | None:

@@ -3,18 +3,23 @@
 //! Faults can change while connections are open. Requests and body bytes are counted, and bodies are not buffered.
 //! HTTP/1 is parsed into requests; for other protocols, such as gRPC, each connection counts as one request.
 
+mod copy;
 mod fault;
 mod frame;
 mod http1;
 mod limit;
+mod network;
 mod tcp;
 
 pub use fault::{Fault, Rule, RuleId, Side};
+pub use network::{Network, REMOTE_CONNECTION_BYTES_PER_S, REMOTE_LATENCY, Stragglers};
 
 use crate::background::Background;
 use crate::{eventually, try_eventually};
+use copy::ObjectSizes;
 use fault::{Faults, Rules};
-use limit::Limit;
+use limit::{CONNECTION_CHUNKS, LINK_CHUNKS, Limit};
+use network::RequestLimit;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;
@@ -26,6 +31,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 /// Maximum time for the port to close, or to become available again.
 const REBIND_TIME: Duration = Duration::from_secs(5);
@@ -33,11 +39,8 @@ const REBIND_TIME: Duration = Duration::from_secs(5);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 /// How long a client may continue to send after an early response.
 const LINGER: Duration = Duration::from_secs(1);
-
-/// The standard remote store's latency per request. The profile is fixed so that figures stay comparable.
-pub const REMOTE_LATENCY: Duration = Duration::from_millis(20);
-/// The standard remote store's bandwidth per connection.
-pub const REMOTE_CONNECTION_BYTES_PER_S: u64 = 40_000_000;
+/// Length of the accept queue. A connection that does not fit is delayed by a second.
+const BACKLOG: i32 = 4096;
 
 /// The protocol that the proxy parses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -50,8 +53,12 @@ pub enum Protocol {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Stats {
     pub connections: u64,
+    /// The largest number of connections that were open at once, including idle ones.
+    pub max_connections: u64,
     /// Requests by HTTP method. With [`Protocol::Tcp`], the method is `TCP`.
     pub requests: BTreeMap<String, u64>,
+    /// The requests among them that exceeded [`Network::requests_per_s`].
+    pub refused: u64,
     /// The largest number of requests that were in flight at once.
     pub max_in_flight: u64,
     /// Body bytes sent to the server.
@@ -89,6 +96,12 @@ pub struct FaultProxy {
 struct Shared {
     upstream: SocketAddr,
     protocol: Protocol,
+    /// The network at the start. The latency and the bandwidth limits can change later.
+    network: Network,
+    /// Number of requests since the start.
+    arrivals: AtomicU64,
+    request_limit: Option<Mutex<RequestLimit>>,
+    object_sizes: Mutex<ObjectSizes>,
     latency_us: AtomicU64,
     limit: Limit,
     connection_bytes_per_s: Mutex<Option<u64>>,
@@ -101,9 +114,10 @@ struct Shared {
 #[derive(Default)]
 struct Counters {
     connections: AtomicU64,
+    open_connections: Gauge,
     requests: Mutex<BTreeMap<String, u64>>,
-    in_flight: AtomicU64,
-    max_in_flight: AtomicU64,
+    refused: AtomicU64,
+    in_flight: Gauge,
     up_bytes: AtomicU64,
     down_bytes: AtomicU64,
     faults: AtomicU64,
@@ -118,24 +132,28 @@ impl FaultProxy {
         FaultProxy::start_at((Ipv4Addr::LOCALHOST, port).into(), upstream, protocol)
     }
 
-    /// Starts the standard remote store in front of an S3 server: 20 ms per request and 40 MB/s per connection.
-    ///
-    /// The total is unlimited. Object stores limit each connection, and a limit on the total would hide serial code.
+    /// Starts a remote store, which is the S3 server at `upstream` behind `network`.
+    pub fn remote_store(upstream: SocketAddr, network: Network) -> io::Result<FaultProxy> {
+        let port = crate::ports::free_port()?;
+        FaultProxy::listen((Ipv4Addr::LOCALHOST, port).into(), Shared::new(upstream, Protocol::Http1, network))
+    }
+
+    /// Starts a remote store behind [`Network::STANDARD`].
     pub fn standard_remote_store(upstream: SocketAddr) -> io::Result<FaultProxy> {
-        let proxy = FaultProxy::start(upstream, Protocol::Http1)?;
-        proxy.set_latency(REMOTE_LATENCY);
-        proxy.set_connection_bandwidth(Some(REMOTE_CONNECTION_BYTES_PER_S));
-        Ok(proxy)
+        FaultProxy::remote_store(upstream, Network::STANDARD)
     }
 
     /// Like [`FaultProxy::start`], but listens at `addr`.
     pub fn start_at(addr: SocketAddr, upstream: SocketAddr, protocol: Protocol) -> io::Result<FaultProxy> {
+        FaultProxy::listen(addr, Shared::new(upstream, protocol, Network::LOOPBACK))
+    }
+
+    fn listen(addr: SocketAddr, shared: Shared) -> io::Result<FaultProxy> {
         let background = Background::start("proxy")?;
         let listener = background.listen(addr)?;
         let addr = listener.local_addr()?;
-        let shared = Arc::new(Shared::new(upstream, protocol));
-        let proxy = FaultProxy { addr, shared, acceptor: Mutex::new(None), background };
-        proxy.accept_on(listener);
+        let proxy = FaultProxy { addr, shared: Arc::new(shared), acceptor: Mutex::new(None), background };
+        proxy.accept_on(listener)?;
         Ok(proxy)
     }
 
@@ -150,12 +168,11 @@ impl FaultProxy {
 
     /// Delays each request by `latency`. With [`Protocol::Tcp`], only the first byte of each connection is delayed.
     pub fn set_latency(&self, latency: Duration) {
-        let latency_us = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
-        self.shared.latency_us.store(latency_us, Ordering::Relaxed);
+        self.shared.latency_us.store(microseconds(latency), Ordering::Relaxed);
     }
 
     /// Limits the total bandwidth of all connections, counting both directions and including headers. `None` removes
-    /// the limit.
+    /// the limit. Socket buffers keep their size: they are small only with [`Network::link_bytes_per_s`].
     pub fn set_bandwidth(&self, bytes_per_s: Option<u64>) {
         self.shared.limit.set(bytes_per_s);
     }
@@ -167,7 +184,7 @@ impl FaultProxy {
 
     /// Returns the number of requests that have arrived and whose response is not complete.
     pub fn in_flight(&self) -> u64 {
-        self.shared.counters.in_flight.load(Ordering::Relaxed)
+        self.shared.counters.in_flight.current.load(Ordering::Relaxed)
     }
 
     /// Adds a rule. Each request is matched against all rules, oldest first, and gets the faults of all that match.
@@ -211,16 +228,17 @@ impl FaultProxy {
             return Ok(());
         }
         let listener = try_eventually(REBIND_TIME, || self.background.listen(self.addr));
-        self.accept_on(listener.map_err(|error| io::Error::new(io::ErrorKind::AddrInUse, error))?);
-        Ok(())
+        self.accept_on(listener.map_err(|error| io::Error::new(io::ErrorKind::AddrInUse, error))?)
     }
 
     pub fn stats(&self) -> Stats {
         let counters = &self.shared.counters;
         Stats {
             connections: counters.connections.load(Ordering::Relaxed),
+            max_connections: counters.open_connections.max.load(Ordering::Relaxed),
             requests: counters.requests.lock().clone(),
-            max_in_flight: counters.max_in_flight.load(Ordering::Relaxed),
+            refused: counters.refused.load(Ordering::Relaxed),
+            max_in_flight: counters.in_flight.max.load(Ordering::Relaxed),
             up_bytes: counters.up_bytes.load(Ordering::Relaxed),
             down_bytes: counters.down_bytes.load(Ordering::Relaxed),
             faults: counters.faults.load(Ordering::Relaxed),
@@ -234,8 +252,10 @@ impl FaultProxy {
         let counters = &self.shared.counters;
         Stats {
             connections: counters.connections.swap(0, Ordering::Relaxed),
+            max_connections: counters.open_connections.take_max(),
             requests: std::mem::take(&mut *counters.requests.lock()),
-            max_in_flight: counters.max_in_flight.swap(self.in_flight(), Ordering::Relaxed),
+            refused: counters.refused.swap(0, Ordering::Relaxed),
+            max_in_flight: counters.in_flight.take_max(),
             up_bytes: counters.up_bytes.swap(0, Ordering::Relaxed),
             down_bytes: counters.down_bytes.swap(0, Ordering::Relaxed),
             faults: counters.faults.swap(0, Ordering::Relaxed),
@@ -244,10 +264,17 @@ impl FaultProxy {
         }
     }
 
-    fn accept_on(&self, listener: TcpListener) {
+    fn accept_on(&self, listener: TcpListener) -> io::Result<()> {
+        rustix::net::listen(&listener, BACKLOG)?;
+        self.shared.network.limit_buffers(&listener)?;
         let acceptor = self.background.spawn(serve(listener, self.shared.clone()));
         *self.acceptor.lock() = Some(acceptor);
+        Ok(())
     }
+}
+
+fn microseconds(duration: Duration) -> u64 {
+    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
 async fn serve(listener: TcpListener, shared: Arc<Shared>) {
@@ -274,6 +301,7 @@ enum End {
 }
 
 async fn connection(mut client: TcpStream, shared: Arc<Shared>) {
+    let _open = shared.counters.open_connections.enter();
     drop(client.set_nodelay(true));
     let mut cut = shared.cut.subscribe();
     let link = Link { shared: shared.clone(), limit: Limit::new(*shared.connection_bytes_per_s.lock()) };
@@ -317,35 +345,51 @@ impl Link {
     }
 
     fn chunk_bytes(&self, largest: usize) -> usize {
-        self.limit.chunk_bytes(self.shared.limit.chunk_bytes(largest))
+        self.limit.chunk_bytes(&CONNECTION_CHUNKS).min(self.shared.limit.chunk_bytes(&LINK_CHUNKS)).min(largest)
     }
 }
 
-/// Counts a request as in flight until it is dropped.
-struct InFlight<'a>(&'a Counters);
+/// A number of concurrent requests or connections, and its maximum.
+#[derive(Default)]
+struct Gauge {
+    current: AtomicU64,
+    max: AtomicU64,
+}
 
-impl InFlight<'_> {
-    fn begin(counters: &Counters) -> InFlight<'_> {
-        let count = counters.in_flight.fetch_add(1, Ordering::Relaxed) + 1;
-        counters.max_in_flight.fetch_max(count, Ordering::Relaxed);
-        InFlight(counters)
+/// Counts in a gauge until it is dropped.
+struct GaugeGuard<'a>(&'a Gauge);
+
+impl Gauge {
+    fn enter(&self) -> GaugeGuard<'_> {
+        let count = self.current.fetch_add(1, Ordering::Relaxed) + 1;
+        self.max.fetch_max(count, Ordering::Relaxed);
+        GaugeGuard(self)
+    }
+
+    /// Returns the maximum, and restarts it from the current number.
+    fn take_max(&self) -> u64 {
+        self.max.swap(self.current.load(Ordering::Relaxed), Ordering::Relaxed)
     }
 }
 
-impl Drop for InFlight<'_> {
+impl Drop for GaugeGuard<'_> {
     fn drop(&mut self) {
-        self.0.in_flight.fetch_sub(1, Ordering::Relaxed);
+        self.0.current.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 impl Shared {
-    fn new(upstream: SocketAddr, protocol: Protocol) -> Shared {
+    fn new(upstream: SocketAddr, protocol: Protocol, network: Network) -> Shared {
         Shared {
             upstream,
             protocol,
-            latency_us: AtomicU64::new(0),
-            limit: Limit::new(None),
-            connection_bytes_per_s: Mutex::new(None),
+            network,
+            arrivals: AtomicU64::new(0),
+            request_limit: network.requests_per_s.map(|rate| Mutex::new(RequestLimit::new(rate, Instant::now()))),
+            object_sizes: Mutex::default(),
+            latency_us: AtomicU64::new(microseconds(network.latency)),
+            limit: Limit::new(network.link_bytes_per_s),
+            connection_bytes_per_s: Mutex::new(network.connection_bytes_per_s),
             rules: Mutex::default(),
             counters: Counters::default(),
             cut: watch::channel(0).0,
@@ -358,7 +402,7 @@ impl Shared {
         Ok(server)
     }
 
-    /// Counts a request, and returns the faults to inject into it.
+    /// Counts a request, and returns the faults that the rules and the network inject into it.
     fn admit(&self, method: &str, path: &str) -> Faults {
         {
             let mut requests = self.counters.requests.lock();
@@ -367,9 +411,24 @@ impl Shared {
                 None => drop(requests.insert(method.to_owned(), 1)),
             }
         }
-        let faults = self.rules.lock().decide(method, path);
+        let mut faults = self.rules.lock().decide(method, path);
         self.counters.faults.fetch_add(faults.list.len() as u64, Ordering::Relaxed);
+        let straggler_delay = self.network.straggler_delay(self.arrivals.fetch_add(1, Ordering::Relaxed) + 1);
+        if !straggler_delay.is_zero() {
+            faults.list.push(Fault::Delay(straggler_delay));
+        }
+        if self.request_limit.as_ref().is_some_and(|limit| !limit.lock().try_acquire(Instant::now())) {
+            self.counters.refused.fetch_add(1, Ordering::Relaxed);
+            faults.list.push(Fault::Status(503));
+        }
         faults
+    }
+
+    /// Sleeps for the time that the store needs to copy `source`, or a range of it.
+    async fn delay_copy(&self, source: &str, range: Option<&str>) {
+        let Some(bytes_per_s) = self.network.copy_bytes_per_s else { return };
+        let bytes = self.object_sizes.lock().copied_bytes(source, range);
+        tokio::time::sleep(limit::transfer_time(bytes, bytes_per_s)).await;
     }
 
     /// Sleeps for the base latency plus any delays in `faults`.

@@ -37,7 +37,7 @@ def main() -> None:
     options = harness.parse_options(known)
     names = options.row or known
     systems = harness.selected_systems({system.name: system for system in SYSTEMS})
-    is_trial = options.shrink != 1 or systems != SYSTEMS
+    is_trial = options.shrink != 1 or systems != SYSTEMS or harness.selected_network() != "standard"
 
     harness.exit_on_signals()
     extras.install("matplotlib")

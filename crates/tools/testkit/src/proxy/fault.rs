@@ -33,6 +33,9 @@ pub enum Fault {
     /// The proxy buffers the whole request, and forwards it only when the rules are cleared, even if the client has
     /// disconnected by then. Other faults of the request are ignored.
     Late,
+    /// The proxy receives the whole request, and neither forwards nor answers it. The connection stays open until the
+    /// client closes it or the rules are cleared.
+    Unanswered,
     /// One bit of the body's byte at offset `at` is flipped. A shorter body is unchanged.
     Flip { side: Side, at: u64 },
     /// This number is added to the response's `Content-Length`. If it is negative, the rest of the body is dropped and

@@ -2,7 +2,7 @@
 
 use super::fault::{Fault, Faults, Side};
 use super::frame::{BadChunk, Chunk, Frame};
-use super::{End, InFlight, Link};
+use super::{End, Link};
 use bytes::{Buf, BytesMut};
 use std::io;
 use std::sync::atomic::Ordering;
@@ -27,6 +27,8 @@ struct Head {
     chunked: bool,
     /// Whether the sender closes the connection after this message.
     closes: bool,
+    copy_source: Option<String>,
+    copy_range: Option<String>,
 }
 
 /// The result of forwarding a body.
@@ -44,7 +46,7 @@ pub(super) async fn serve(client: &mut TcpStream, link: &Link) -> io::Result<End
     let mut from_client = BytesMut::new();
     loop {
         let Some(request) = next_request(client, &mut from_client, &mut server).await? else { return Ok(End::Clean) };
-        let _in_flight = InFlight::begin(&link.shared.counters);
+        let _in_flight = link.shared.counters.in_flight.enter();
         let faults = link.shared.admit(&request.method, &request.target);
         link.shared.delay(&faults).await;
         if let Some(status) =
@@ -56,6 +58,14 @@ pub(super) async fn serve(client: &mut TcpStream, link: &Link) -> io::Result<End
         }
         if faults.list.contains(&Fault::Late) {
             return forward_late(client, &mut from_client, &request, &faults, link).await;
+        }
+        if faults.list.contains(&Fault::Unanswered) {
+            from_client.advance(request.len);
+            discard_body(client, &mut from_client, &request, &faults, link).await?;
+            return Ok(ignore(client, &faults).await);
+        }
+        if let Some(source) = &request.copy_source {
+            link.shared.delay_copy(source, request.copy_range.as_deref()).await;
         }
         let (mut upstream, mut from_server) = match server.take() {
             Some(connected) => connected,
@@ -179,6 +189,13 @@ async fn forward_response(
         let Some(head) = read_head(server, from_server, Kind::Response).await? else {
             return Err(io::ErrorKind::UnexpectedEof.into());
         };
+        if request.method == "HEAD"
+            && head.status == 200
+            && link.shared.network.copy_bytes_per_s.is_some()
+            && let Some(bytes) = head.content_length
+        {
+            link.shared.object_sizes.lock().record(&request.target, bytes);
+        }
         let mut frame = head.frame();
         if request.method == "HEAD" || head.status / 100 == 1 || matches!(head.status, 204 | 304) {
             frame = Frame::Length(0);
@@ -213,6 +230,30 @@ async fn forward_response(
     }
 }
 
+/// Sends nothing until the client closes the connection or the rules are cleared.
+pub(super) async fn ignore(client: &mut TcpStream, faults: &Faults) -> End {
+    let mut cleared = faults.cleared.clone();
+    let mut sink = tokio::io::sink();
+    tokio::select! {
+        _ = cleared.changed() => {}
+        _ = tokio::io::copy(client, &mut sink) => {}
+    }
+    End::Reset
+}
+
+/// Receives the request body at the link's rate, and discards it.
+async fn discard_body(
+    client: &mut TcpStream,
+    from_client: &mut BytesMut,
+    request: &Head,
+    faults: &Faults,
+    link: &Link,
+) -> io::Result<()> {
+    let mut body = Body::new(link, Side::Request, request.frame(), &faults.none());
+    body.forward(client, &mut tokio::io::sink(), from_client).await?;
+    Ok(())
+}
+
 /// Discards the request body, and sends an error response on behalf of the server.
 async fn send_error(
     client: &mut TcpStream,
@@ -222,8 +263,7 @@ async fn send_error(
     faults: &Faults,
     link: &Link,
 ) -> io::Result<()> {
-    let mut body = Body::new(link, Side::Request, request.frame(), &faults.none());
-    body.forward(client, &mut tokio::io::sink(), from_client).await?;
+    discard_body(client, from_client, request, faults, link).await?;
     let (reason, code) = match status {
         500 => ("Internal Server Error", "InternalError"),
         503 => ("Slow Down", "SlowDown"),
@@ -296,6 +336,10 @@ fn parse(bytes: &[u8], kind: Kind) -> io::Result<Option<Head>> {
         } else if header.name.eq_ignore_ascii_case("connection") {
             let value = value.to_ascii_lowercase();
             head.closes = value.contains("close") || head.closes && !value.contains("keep-alive");
+        } else if header.name.eq_ignore_ascii_case("x-amz-copy-source") {
+            head.copy_source = Some(value.to_owned());
+        } else if header.name.eq_ignore_ascii_case("x-amz-copy-source-range") {
+            head.copy_range = Some(value.to_owned());
         }
     }
     Ok(Some(head))
@@ -311,6 +355,8 @@ impl Head {
             content_length: None,
             chunked: false,
             closes: version == Some(0),
+            copy_source: None,
+            copy_range: None,
         }
     }
 
@@ -376,6 +422,7 @@ impl<'a> Body<'a> {
                 | Fault::Truncate { .. }
                 | Fault::Delay(_)
                 | Fault::Late
+                | Fault::Unanswered
                 | Fault::Status(_)
                 | Fault::Length(_) => {}
             }

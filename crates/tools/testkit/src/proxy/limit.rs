@@ -8,9 +8,19 @@ use tokio::time::Instant;
 /// must not reduce the bandwidth.
 const CREDIT: Duration = Duration::from_millis(5);
 
-/// How long one connection may send before the next gets its turn.
-const TIME_SLICE: Duration = Duration::from_millis(1);
-const CHUNK_BYTES_MIN: usize = 16 << 10;
+/// The amount to send at a time under a limit: the data of `time_slice`, within the given sizes.
+pub(super) struct Chunks {
+    time_slice: Duration,
+    bytes_min: usize,
+    bytes_max: usize,
+}
+
+/// Connections take turns on a shared link. Short turns let a small request pass many large ones.
+pub(super) const LINK_CHUNKS: Chunks =
+    Chunks { time_slice: Duration::from_millis(1), bytes_min: 4 << 10, bytes_max: usize::MAX };
+/// A connection's own limit delays no other. Large chunks save CPU time with hundreds of connections.
+pub(super) const CONNECTION_CHUNKS: Chunks =
+    Chunks { time_slice: Duration::from_millis(16), bytes_min: 16 << 10, bytes_max: 64 << 10 };
 
 /// A rate limiter. In any period `t`, all senders together send at most `rate × (t + CREDIT)` bytes.
 pub(super) struct Limit(Mutex<State>);
@@ -30,12 +40,11 @@ impl Limit {
         self.0.lock().bytes_per_s = bytes_per_s;
     }
 
-    /// Returns the number of bytes to send at a time. Without a limit, that is `largest`. With one, it is about one
-    /// [`TIME_SLICE`] of data, so that connections alternate and each sleep is long enough to justify a timer.
-    pub(super) fn chunk_bytes(&self, largest: usize) -> usize {
-        let Some(bytes_per_s) = self.0.lock().bytes_per_s else { return largest };
-        let slice_bytes = u128::from(bytes_per_s) * TIME_SLICE.as_micros() / 1_000_000;
-        usize::try_from(slice_bytes).map_or(largest, |slice_bytes| slice_bytes.clamp(CHUNK_BYTES_MIN, largest))
+    /// Returns the number of bytes to send at a time, which is `usize::MAX` without a limit.
+    pub(super) fn chunk_bytes(&self, chunks: &Chunks) -> usize {
+        let Some(bytes_per_s) = self.0.lock().bytes_per_s else { return usize::MAX };
+        let slice_bytes = u128::from(bytes_per_s) * chunks.time_slice.as_micros() / 1_000_000;
+        usize::try_from(slice_bytes).unwrap_or(usize::MAX).clamp(chunks.bytes_min, chunks.bytes_max)
     }
 
     /// Waits until the limit allows `bytes` to be sent.
@@ -50,12 +59,15 @@ impl Limit {
 impl State {
     fn reserve(&mut self, bytes: usize, now: Instant) -> Duration {
         let Some(bytes_per_s) = self.bytes_per_s else { return Duration::ZERO };
-        let duration_ns = (bytes as u128 * 1_000_000_000).div_ceil(u128::from(bytes_per_s.max(1)));
-        let duration = Duration::from_nanos(u64::try_from(duration_ns).unwrap_or(u64::MAX));
         let start = now.checked_sub(CREDIT).map_or(self.free_at, |earliest| self.free_at.max(earliest));
-        self.free_at = start + duration;
+        self.free_at = start + transfer_time(bytes as u64, bytes_per_s);
         self.free_at.saturating_duration_since(now)
     }
+}
+
+pub(super) fn transfer_time(bytes: u64, bytes_per_s: u64) -> Duration {
+    let duration_ns = (u128::from(bytes) * 1_000_000_000).div_ceil(u128::from(bytes_per_s.max(1)));
+    Duration::from_nanos(u64::try_from(duration_ns).unwrap_or(u64::MAX))
 }
 
 #[cfg(test)]

@@ -2,19 +2,22 @@
 
 use super::fault::{Fault, Faults, Side};
 use super::frame::Frame;
-use super::http1::{Body, Outcome};
-use super::{End, InFlight, Link};
+use super::http1::{Body, Outcome, ignore};
+use super::{End, Link};
 use bytes::BytesMut;
 use std::io;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 pub(super) async fn serve(client: &mut TcpStream, link: &Link) -> io::Result<End> {
-    let _in_flight = InFlight::begin(&link.shared.counters);
+    let _in_flight = link.shared.counters.in_flight.enter();
     let faults = link.shared.admit("TCP", "");
     link.shared.delay(&faults).await;
     if faults.list.iter().any(|fault| matches!(fault, Fault::Status(_))) {
         return Ok(End::Reset); // Plain TCP has no status to respond with.
+    }
+    if faults.list.contains(&Fault::Unanswered) {
+        return Ok(ignore(client, &faults).await);
     }
     let mut server = link.shared.connect().await?;
     let (mut client_in, mut client_out) = client.split();
@@ -43,13 +46,13 @@ async fn forward(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proxy::{Limit, Protocol, Shared};
+    use crate::proxy::{Limit, Network, Protocol, Shared};
     use std::sync::Arc;
     use tokio::time::Instant;
 
     /// Returns the simulated seconds in which four connections forward 10 MB each. HTTP bodies take the same path.
     async fn transfer_seconds(total_bytes_per_s: Option<u64>, connection_bytes_per_s: Option<u64>) -> f64 {
-        let shared = Arc::new(Shared::new(([127, 0, 0, 1], 0).into(), Protocol::Tcp));
+        let shared = Arc::new(Shared::new(([127, 0, 0, 1], 0).into(), Protocol::Tcp, Network::LOOPBACK));
         shared.limit.set(total_bytes_per_s);
         let sent = vec![7; 10_000_000];
         let transfer = async |_| {

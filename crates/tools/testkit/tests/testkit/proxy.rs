@@ -6,7 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 use testkit::data::Data;
 use testkit::eventually;
-use testkit::proxy::{Fault, FaultProxy, Protocol, Rule, Side};
+use testkit::proxy::{Fault, FaultProxy, Network, Protocol, Rule, Side};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 const DATA: Data = Data::new(9);
@@ -370,6 +370,65 @@ fn the_standard_remote_store_delays_requests_and_throttles_a_connection() {
         assert!(body == DATA.bytes(0, bytes));
     }
     assert_eq!((proxy.stats().of("GET"), proxy.stats().max_in_flight), (2, 1));
+}
+
+#[test]
+fn a_slow_link_accepts_little_more_than_it_has_carried() {
+    let proxy = FaultProxy::remote_store(server(), Network::OFFICE).unwrap();
+    let mut client = Client::new(&proxy);
+    write!(client.0, "PUT /k HTTP/1.1\r\nContent-Length: {}\r\n\r\n", 2 * LEN).unwrap();
+    client.0.write_all(&DATA.bytes(0, LEN)).unwrap();
+    let carried = proxy.stats().up_bytes;
+    assert!(carried >= LEN as u64 / 2, "the sockets took {LEN} bytes, of which the link has carried {carried}");
+}
+
+#[test]
+fn a_link_is_shared_and_a_cancelled_request_leaves_it() {
+    let proxy = FaultProxy::remote_store(server(), Network::OFFICE).unwrap();
+    let mut large = Client::new(&proxy);
+    // This response needs the link for longer than the timeout.
+    large.head("GET", "/30000000").unwrap();
+    Client::new(&proxy).get("/100000").unwrap().2.unwrap();
+    drop(large);
+    eventually(TIMEOUT, || proxy.in_flight() == 0);
+    let stats = proxy.stats();
+    assert_eq!(stats.max_connections, 2);
+    assert!(stats.down_bytes < 10_000_000, "{stats:?}");
+}
+
+#[test]
+fn requests_above_the_rate_are_refused_and_counted() {
+    let proxy = FaultProxy::remote_store(server(), Network { requests_per_s: Some(1), ..Network::LOOPBACK }).unwrap();
+    let mut client = Client::new(&proxy);
+    assert!(client.get("/1").unwrap().0.starts_with("HTTP/1.1 200"));
+    eventually(TIMEOUT, || String::from_utf8_lossy(&client.get("/1").unwrap().1).contains("SlowDown"));
+    assert_eq!(proxy.stats().refused, 1);
+}
+
+#[test]
+fn a_copy_takes_time_in_proportion_to_its_size() {
+    let network = Network { copy_bytes_per_s: Some(10_000_000), ..Network::LOOPBACK };
+    let proxy = FaultProxy::remote_store(server(), network).unwrap();
+    let mut client = Client::new(&proxy);
+    client.head("HEAD", "/1000000").unwrap();
+    for (range, min_ms) in [("", 100), ("x-amz-copy-source-range: bytes=0-499999\r\n", 50)] {
+        let start = Instant::now();
+        client.put(0, &format!("x-amz-copy-source: /1000000\r\n{range}")).unwrap();
+        assert!(start.elapsed() >= Duration::from_millis(min_ms), "{range} took {:?}", start.elapsed());
+    }
+}
+
+#[test]
+fn an_unanswered_request_is_received_and_lasts_until_the_client_closes() {
+    let proxy = proxy();
+    proxy.inject(Rule::once(Fault::Unanswered));
+    let mut client = Client::new(&proxy);
+    client.0.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
+    assert_eq!(client.put(LEN, "").unwrap_err().kind(), io::ErrorKind::WouldBlock);
+    eventually(TIMEOUT, || proxy.stats().up_bytes == LEN as u64);
+    assert_eq!(proxy.in_flight(), 1);
+    drop(client);
+    eventually(TIMEOUT, || proxy.in_flight() == 0);
 }
 
 #[test]
