@@ -388,7 +388,7 @@ impl Shared {
             request_limit: network.requests_per_s.map(|rate| Mutex::new(RequestLimit::new(rate, Instant::now()))),
             object_sizes: Mutex::default(),
             latency_us: AtomicU64::new(microseconds(network.latency)),
-            limit: Limit::new(network.link_bytes_per_s),
+            limit: network.link_bytes_per_s.map_or_else(|| Limit::new(None), Limit::link),
             connection_bytes_per_s: Mutex::new(network.connection_bytes_per_s),
             rules: Mutex::default(),
             counters: Counters::default(),

@@ -7,6 +7,8 @@ use tokio::time::Instant;
 /// Maximum idle time that a sender may make up for with a burst. Timers have millisecond resolution, and oversleeping
 /// must not reduce the bandwidth.
 const CREDIT: Duration = Duration::from_millis(5);
+/// The longest oversleeping that a link makes up for. A real link keeps sending while this process waits for a core.
+const OVERSLEEP_MAX: Duration = Duration::from_millis(200);
 
 /// The amount to send at a time under a limit: the data of `time_slice`, within the given sizes.
 pub(super) struct Chunks {
@@ -22,18 +24,27 @@ pub(super) const LINK_CHUNKS: Chunks =
 pub(super) const CONNECTION_CHUNKS: Chunks =
     Chunks { time_slice: Duration::from_millis(16), bytes_min: 16 << 10, bytes_max: 64 << 10 };
 
-/// A rate limiter. In any period `t`, all senders together send at most `rate × (t + CREDIT)` bytes.
+/// A rate limiter. In any period `t`, all senders together send at most `rate × (t + CREDIT)` bytes, apart from
+/// those with which a link makes up for oversleeping.
 pub(super) struct Limit(Mutex<State>);
 
 struct State {
     bytes_per_s: Option<u64>,
     /// The time at which all bytes accepted so far will have been sent.
     free_at: Instant,
+    /// Further credit, until a sender has to wait again.
+    overslept: Duration,
+    oversleep_max: Duration,
 }
 
 impl Limit {
     pub(super) fn new(bytes_per_s: Option<u64>) -> Limit {
-        Limit(Mutex::new(State { bytes_per_s, free_at: Instant::now() }))
+        Limit(Mutex::new(State::new(bytes_per_s, Instant::now())))
+    }
+
+    /// Like [`Limit::new`], but keeps its rate on a busy machine.
+    pub(super) fn link(bytes_per_s: u64) -> Limit {
+        Limit(Mutex::new(State { oversleep_max: OVERSLEEP_MAX, ..State::new(Some(bytes_per_s), Instant::now()) }))
     }
 
     pub(super) fn set(&self, bytes_per_s: Option<u64>) {
@@ -49,18 +60,29 @@ impl Limit {
 
     /// Waits until the limit allows `bytes` to be sent.
     pub(super) async fn throttle(&self, bytes: usize) {
-        let wait = self.0.lock().reserve(bytes, Instant::now());
+        let now = Instant::now();
+        let wait = self.0.lock().reserve(bytes, now);
         if !wait.is_zero() {
             tokio::time::sleep(wait).await;
+            let mut state = self.0.lock();
+            state.overslept = now.elapsed().saturating_sub(wait).min(state.oversleep_max);
         }
     }
 }
 
 impl State {
+    fn new(bytes_per_s: Option<u64>, now: Instant) -> State {
+        State { bytes_per_s, free_at: now, overslept: Duration::ZERO, oversleep_max: Duration::ZERO }
+    }
+
     fn reserve(&mut self, bytes: usize, now: Instant) -> Duration {
         let Some(bytes_per_s) = self.bytes_per_s else { return Duration::ZERO };
-        let start = now.checked_sub(CREDIT).map_or(self.free_at, |earliest| self.free_at.max(earliest));
+        let credit = CREDIT + self.overslept;
+        let start = now.checked_sub(credit).map_or(self.free_at, |earliest| self.free_at.max(earliest));
         self.free_at = start + transfer_time(bytes as u64, bytes_per_s);
+        if self.free_at > now {
+            self.overslept = Duration::ZERO;
+        }
         self.free_at.saturating_duration_since(now)
     }
 }
@@ -77,7 +99,7 @@ mod tests {
     #[test]
     fn throughput_matches_the_rate() {
         let start = Instant::now();
-        let mut state = State { bytes_per_s: Some(1_000_000), free_at: start };
+        let mut state = State::new(Some(1_000_000), start);
         // Three senders each oversleep by a millisecond, and their total still matches the rate.
         let mut clocks = [start; 3];
         for turn in 0..3000 {
@@ -91,7 +113,7 @@ mod tests {
     #[test]
     fn burst_after_idle_time_is_limited_to_the_credit() {
         let start = Instant::now();
-        let mut state = State { bytes_per_s: Some(1_000_000), free_at: start };
+        let mut state = State::new(Some(1_000_000), start);
         let later = start + Duration::from_secs(60);
         assert_eq!(state.reserve(5000, later), Duration::ZERO);
         assert_eq!(state.reserve(5000, later), Duration::from_millis(5));

@@ -373,13 +373,18 @@ fn the_standard_remote_store_delays_requests_and_throttles_a_connection() {
 }
 
 #[test]
-fn a_slow_link_accepts_little_more_than_it_has_carried() {
+fn a_slow_link_acknowledges_little_more_than_it_has_carried() {
     let proxy = FaultProxy::remote_store(server(), Network::OFFICE).unwrap();
     let mut client = Client::new(&proxy);
+    // All but this much of what the socket takes has been acknowledged.
+    rustix::net::sockopt::set_socket_send_buffer_size(&client.0, 16 << 10).unwrap();
     write!(client.0, "PUT /k HTTP/1.1\r\nContent-Length: {}\r\n\r\n", 2 * LEN).unwrap();
     client.0.write_all(&DATA.bytes(0, LEN)).unwrap();
     let carried = proxy.stats().up_bytes;
-    assert!(carried >= LEN as u64 / 2, "the sockets took {LEN} bytes, of which the link has carried {carried}");
+    assert!(
+        carried + (128 << 10) >= LEN as u64,
+        "the sockets took {LEN} bytes, of which the link has carried {carried}"
+    );
 }
 
 #[test]
