@@ -49,7 +49,7 @@ has_libclang() {
   return 1
 }
 
-# Prints the missing Debian packages for $1: build, chromium, fio, fuse, image, java, package, shellcheck, test or wheel.
+# Prints the missing Debian packages for $1: build, chromium, fio, fuse, image, java, package, s3fs, shellcheck, test or wheel.
 missing_packages() {
   command -v g++ >/dev/null || echo g++
   command -v make >/dev/null || echo make
@@ -83,7 +83,7 @@ missing_packages() {
     command -v setfacl >/dev/null || echo acl
   fi
   [ "$1" != chromium ] || command -v chromium >/dev/null || echo chromium fonts-dejavu-core
-  case $1 in fio | shellcheck) command -v "$1" >/dev/null || echo "$1" ;; esac
+  case $1 in fio | s3fs | shellcheck) command -v "$1" >/dev/null || echo "$1" ;; esac
 }
 
 install_packages() {
@@ -325,6 +325,11 @@ prepare() {
   mkdir -p "$cache"
   case $1 in
     wheel) BUILD_PROFILE=dev nice ./x wheel ;;
+    bench-tool)
+      # shellcheck disable=SC2086 # word splitting is intended
+      ./x cargo build $test_features --bin bench --locked </dev/null >&2
+      realpath "$CARGO_TARGET_DIR/debug/bench"
+      ;;
     static-rocksdb)
       prepare_machine build
       prepare_rocksdb static
@@ -342,7 +347,7 @@ prepare() {
       exec nice "$CARGO_TARGET_DIR/debug/xtask" prepare "$@" </dev/null
       ;;
     *)
-      prepare_tool "$1" "wheel," \
+      prepare_tool "$1" "bench-tool, wheel," \
         "static-rocksdb, static-binary, previous-release, third-release, second-release or first-release"
       ;;
   esac
@@ -472,6 +477,7 @@ case $command in
         dlio) prepare_dlio ;;
         peers) prepare_peers ;;
         python) build_programs python ;;
+        s3fs) ./x prepare s3fs >/dev/null || : ;;
         kubernetes)
           GOOSEFS_TEST_RIG=$(./x prepare kubernetes || :)
           export GOOSEFS_TEST_RIG

@@ -131,7 +131,7 @@ unpack_ceph() (
 prepare_tool() {
   case $1 in
     azurite) install_azurite ;;
-    chromium | fio)
+    chromium | fio | s3fs)
       command -v "$1" >/dev/null || require_apt "$1"
       lock_apt
       install_packages "$1"
@@ -169,7 +169,7 @@ prepare_tool() {
       unknown=$1
       shift
       die "there is no prerequisite named '$unknown'; choose azurite, chromium, fio, helm, kubernetes, prometheus, promtool," \
-        "actionlint, wheel-tools, rclone, ceph, seaweedfs, csi-provisioner, csi-sanity," "$@"
+        "actionlint, wheel-tools, rclone, s3fs, ceph, seaweedfs, csi-provisioner, csi-sanity," "$@"
       ;;
   esac
 }
