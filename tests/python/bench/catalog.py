@@ -35,6 +35,7 @@ PARTS = {
     "disk": Part("Reads of a data set that is larger than the page cache, against fio"),
     "fuse": Part("Reads through a mount against a local file and rclone, and its memory; 4 minutes"),
     "one-command": Part("`goosefs mount`: the first byte against rclone, idle memory, and time to an error; 1 minute"),
+    "networks": Part("`goosefs mount` on slow, wide, late and throttled networks; 25 minutes", needs=["s3fs"]),
     "jobs": Part("Load jobs against rclone, their memory, and their effect on warm reads; 4 minutes"),
     "security": Part("The cost of TLS, authentication, ACLs and the audit log; 2 minutes"),
     "spark": Part("Spark queries and an ETL job, against the bare connector; 6 minutes", needs=["hadoop"]),
