@@ -25,7 +25,8 @@ def prerequisites(minio_server):
 
 
 @pytest.fixture
-def cleanup():
+def cleanup(tmp_path):
+    """Ends before `tmp_path` is removed, because that would walk into a mount whose store is gone."""
     with contextlib.ExitStack() as cleanup:
         yield cleanup
 

@@ -56,6 +56,22 @@ def test_an_object_whose_etag_is_its_md5_keeps_it_with_one_copy_request(mount, s
     assert [request.operation for request in proxy.requests(("CopyObject", "UploadPartCopy"))] == ["CopyObject"]
 
 
+def test_a_restarted_master_aborts_its_interrupted_copy(start_cluster, bucket, proxy):
+    data = content(41 * MIB)
+    bucket.put("old", data)
+    # With this part size, a smaller object is copied in parts.
+    cluster = start_cluster(flags=["--attribute", "fs.s3a.multipart.size=5M"])
+    with proxy.hold("UploadPartCopy") as held:
+        cluster.spawn("fs", "mv", "/data/old", "/data/new")
+        held.wait()
+        assert len(bucket.open_uploads()) == 1
+        cluster.kill()
+        held.discard()
+    cluster.start()
+    eventually(lambda: bucket.open_uploads() == [], 60, "the abort")
+    assert data in bucket.contents().values()
+
+
 @pytest.mark.full
 def test_a_copy_may_be_silent_for_as_long_as_one_of_4_gb(start_remote, mount_bucket, spawn, bucket):
     bucket.put("old", b"data", Tagging=TAGGING, **ATTRIBUTES)
