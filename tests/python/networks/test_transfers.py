@@ -64,7 +64,7 @@ def test_slow_transfers_succeed_beside_twenty_others_and_renames_and_listings_wo
         for direction in DIRECTIONS
         for number in range(TRANSFERS_PER_PATH)
     )
-    deployment.wait_until_busy()
+    deployment.wait_until_carried(2 * size)
 
     script = 'cd "$0" && ls listed && mv file renamed && mv tree moved'
     commands = [["sh", "-c", script, deployment.mount / namespace] for namespace in DIRECTIONS]
@@ -108,7 +108,7 @@ def kill_worker(deployment):
 def test_a_transfer_fails_when_the_store_or_the_worker_dies(deploy, fault, settings, seconds):
     """Jobs are left out, because they wait for the store and for another worker."""
     deployment = deploy(settings)
-    start_alone(deployment, CLIENTS, MIB)
-    deployment.wait_until_busy()
+    start_alone(deployment, CLIENTS, 7 * MIB)
+    deployment.wait_until_carried(64 << 10)
     fault(deployment)
     assert {name: outcome for name, outcome in deployment.outcomes(seconds).items() if outcome != "failed"} == {}

@@ -2,6 +2,7 @@
 
 import contextlib
 import dataclasses
+import functools
 import getpass
 import subprocess
 import time
@@ -12,7 +13,7 @@ from pathlib import Path
 from bench.harness import RemoteStore
 from bench.split_cluster import SplitCluster
 from fuse.mount import Mount
-from launcher import eventually
+from launcher import SMALL_JOURNAL, eventually
 from networks.data import content
 from s3.gateway import Endpoint, proxy_process, read
 from spark.gateway import Job, Jvm
@@ -71,7 +72,7 @@ class Deployment:
         self._running: dict[Transfer, Future[None]] = {}
         self._pool = ThreadPoolExecutor(THREADS)
         cleanup.callback(self._pool.shutdown, wait=False)
-        self.cluster = SplitCluster(directory / "cluster", settings)
+        self.cluster = SplitCluster(directory / "cluster", {**SMALL_JOURNAL, **settings})
         cleanup.callback(self._print_logs)
         cleanup.callback(self.cluster.close)
         self.cluster.start()
@@ -85,6 +86,7 @@ class Deployment:
             "command": AccessPath(self._cat, self._copy),
             "job": AccessPath(self._load, self._persist),
         }
+        self._warm_up()
 
     def add_namespace(self, name: str, link_bytes_per_s: int) -> None:
         """Serves the prefix `name` of the bucket at /`name`, over a new link with the latency of an office."""
@@ -109,12 +111,12 @@ class Deployment:
     def needed_bytes(self, namespace: str) -> int:
         return sum(transfer.size for transfer in self._running if transfer.namespace == namespace)
 
-    def wait_until_busy(self) -> None:
-        """Waits until each link has carried a tenth of its data, or its transfers have ended."""
+    def wait_until_carried(self, size: int) -> None:
+        """Waits until each link has carried `size` bytes, or its transfers have ended."""
 
         def is_busy(namespace: str) -> bool:
             is_running = any(transfer.namespace == namespace for transfer in self.unfinished())
-            return not is_running or self.carried_bytes(namespace) >= self.needed_bytes(namespace) / 10
+            return not is_running or self.carried_bytes(namespace) >= size
 
         eventually(lambda: all(map(is_busy, self.links)), START_SECONDS, "traffic on every link")
 
@@ -137,6 +139,21 @@ class Deployment:
             else:
                 outcomes[transfer.name] = "succeeded"
         return outcomes
+
+    def _warm_up(self) -> None:
+        """Connects the long-lived clients, because on a busy machine their start may exceed a short timeout."""
+        (self.cluster.store / "local").mkdir()
+        (self.cluster.store / "local/file").write_bytes(b"warm")
+
+        def can_read(name: str) -> bool:
+            try:
+                return self._access_paths[name].read("local/file") == b"warm"
+            except Exception as error:
+                print(f"warm-up of {name}: {error}")
+                return False
+
+        for name in ("mount", "gateway", "jar", "python"):
+            eventually(functools.partial(can_read, name), START_SECONDS, f"a first read by {name}")
 
     def _run(self, transfer: Transfer) -> None:
         access_path = self._access_paths[transfer.access_path]
