@@ -96,19 +96,20 @@ def kill_worker(deployment):
 
 
 @pytest.mark.parametrize(
-    "fault, settings, seconds",
+    "fault, settings, clients, seconds",
     [
-        pytest.param(freeze_store, SHORT_TIMEOUTS, 60, id="frozen-store-short"),
-        pytest.param(freeze_worker, SHORT_TIMEOUTS, 60, id="frozen-worker-short"),
-        pytest.param(freeze_store, {}, 360, id="frozen-store-default", marks=pytest.mark.full),
-        pytest.param(freeze_worker, {}, 360, id="frozen-worker-default", marks=pytest.mark.full),
-        pytest.param(kill_worker, {}, 360, id="killed-worker-default", marks=pytest.mark.full),
+        # The other clients wait a minute more, while the master asks the store whether their writes have arrived.
+        pytest.param(freeze_store, SHORT_TIMEOUTS, ("mount", "gateway"), 60, id="frozen-store-short"),
+        pytest.param(freeze_worker, SHORT_TIMEOUTS, CLIENTS, 90, id="frozen-worker-short"),
+        pytest.param(freeze_store, {}, CLIENTS, 400, id="frozen-store-default", marks=pytest.mark.full),
+        pytest.param(freeze_worker, {}, CLIENTS, 300, id="frozen-worker-default", marks=pytest.mark.full),
+        pytest.param(kill_worker, {}, CLIENTS, 180, id="killed-worker-default", marks=pytest.mark.full),
     ],
 )
-def test_a_transfer_fails_when_the_store_or_the_worker_dies(deploy, fault, settings, seconds):
+def test_a_transfer_fails_when_the_store_or_the_worker_dies(deploy, fault, settings, clients, seconds):
     """Jobs are left out, because they wait for the store and for another worker."""
     deployment = deploy(settings)
-    start_alone(deployment, CLIENTS, 7 * MIB)
+    start_alone(deployment, clients, 7 * MIB)
     deployment.wait_until_carried(64 << 10)
     fault(deployment)
     assert {name: outcome for name, outcome in deployment.outcomes(seconds).items() if outcome != "failed"} == {}

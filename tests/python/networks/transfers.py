@@ -27,6 +27,8 @@ DIRECTIONS = ("read", "write")
 CLIENT_SECONDS = 900
 THREADS = 64
 START_SECONDS = 60
+# A command soon gives up its first connection to the master, which may be late when dozens start at once.
+COMMAND_ATTEMPTS = 3
 
 
 @dataclasses.dataclass(frozen=True)
@@ -223,8 +225,11 @@ class Deployment:
 
     def _command(self, *arguments: str) -> bytes:
         flags = [f"-D{key}={value}" for key, value in self._settings.items()]
-        process = self.cluster.spawn(*arguments, *flags, text=False)
-        stdout, stderr = process.communicate()
+        for _ in range(COMMAND_ATTEMPTS):
+            process = self.cluster.spawn(*arguments, *flags, text=False)
+            stdout, stderr = process.communicate()
+            if b"no master can be reached" not in stderr:
+                break
         if process.returncode != 0:
             raise subprocess.CalledProcessError(process.returncode, arguments, stdout, stderr)
         return bytes(stdout)
