@@ -40,6 +40,25 @@ def test_a_part_that_gets_no_response_is_sent_again(start_remote, mount_bucket, 
     assert remote.traffic().up_bytes < 1.5 * len(data), "more than the silent part was sent again"
 
 
+def test_an_upload_completes_if_the_store_kept_the_first_attempt_at_a_part(
+    start_remote, mount_bucket, spawn, bucket, proxy, tmp_path
+):
+    data = content(9 * MIB)
+    (tmp_path / "source").write_bytes(data)
+    mount = mount_bucket(start_remote("standard", proxy.server_port))
+
+    def is_second(request):
+        return request.query["partNumber"] == "2"
+
+    proxy.refuse("UploadPart", where=is_second, status=500, code="InternalError", after=True, times=1)
+    # Under KMS, each attempt gets an ETag of its own.
+    proxy.respond("UploadPart", where=is_second, headers={"ETag": f'"{"0" * 32}"'}, skip=1)
+    assert spawn("cp", tmp_path / "source", mount / "file").wait(WAIT_SECONDS) == 0
+    assert bucket.contents() == {"file": data}
+    assert [request.status for request in proxy.requests("CompleteMultipartUpload")] == [400, 200]
+    assert len(proxy.requests("CreateMultipartUpload")) == 1
+
+
 # The slower connections keep the CPU from limiting the rate on a busy machine.
 @pytest.mark.parametrize(
     "rates, size", [({"connection_bytes_per_s": 1_000_000}, 256 * MIB), full({}, 1024 * MIB)], ids=["slower", "default"]
@@ -67,6 +86,7 @@ def test_a_silent_get_is_repeated_before_it_times_out(start_remote, mount_bucket
     data = content(96 * MIB)
     (tmp_path / "source").write_bytes(data)
     bucket.put("file", data)
+    proxy.serves_hedges = True
     mount = mount_bucket(start_remote("standard", proxy.server_port))
     with proxy.hold("GetObject", "file", lambda request: 64 * MIB in requested_range(request), times=1) as held:
         reader = spawn("cmp", tmp_path / "source", mount / "file")

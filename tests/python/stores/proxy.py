@@ -9,6 +9,9 @@ Requests are selected by S3 operation name (one or a tuple), by a glob pattern f
     assert proxy.requests("GetObject") == []
 
 Headers pass through unchanged, so signatures stay valid. Bodies are buffered in memory.
+
+A worker sends a late GET a second time. Unless a test sets `serves_hedges`, the proxy neither logs nor answers that
+copy, so that a held request stays held and a busy machine does not change the counts.
 """
 
 import contextlib
@@ -128,6 +131,7 @@ class Proxy(http.server.ThreadingHTTPServer):
     def __init__(self, upstream_port):
         super().__init__(("127.0.0.1", 0), Handler)
         self.endpoint = f"http://127.0.0.1:{self.server_port}"
+        self.serves_hedges = False
         self.in_flight = 0
         self.max_in_flight = 0
         self._upstream_port = upstream_port
@@ -236,6 +240,11 @@ class Handler(http.server.BaseHTTPRequestHandler):
             super().handle()
 
     def relay(self):
+        if self.headers.get("amz-sdk-request") == "attempt=2" and not self.server.serves_hedges:
+            # The worker closes the connection when the first request is answered or times out.
+            self.rfile.read()
+            self.close_connection = True
+            return
         status, headers, body = self.server.exchange(self.command, self.path, self.headers, self.read_body())
         is_head = self.command == "HEAD"
         self.send_response_only(status)

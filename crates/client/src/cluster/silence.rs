@@ -40,8 +40,8 @@ impl Workers {
             let mut remaining = limit;
             while !remaining.is_zero() {
                 sleep(remaining).await;
-                let report = timeout(REPORT_TIMEOUT.min(limit), self.store_silence(worker, traffic)).await;
-                remaining = report.ok().flatten().map_or(Duration::ZERO, |silence| limit.saturating_sub(silence));
+                let report = self.store_silence(worker, traffic).await;
+                remaining = report.map_or(Duration::ZERO, |silence| limit.saturating_sub(silence));
             }
         };
         tokio::select! {
@@ -52,7 +52,11 @@ impl Workers {
     }
 
     /// Returns how long `traffic` has not advanced, or `None` if the worker cannot tell. Workers before 0.6.0 cannot.
-    fn store_silence<'a>(&'a self, worker: &'a WorkerStatus, traffic: StoreTraffic) -> BoxFuture<'a, Option<Duration>> {
+    pub(crate) fn store_silence<'a>(
+        &'a self,
+        worker: &'a WorkerStatus,
+        traffic: StoreTraffic,
+    ) -> BoxFuture<'a, Option<Duration>> {
         Box::pin(async move {
             let request = match traffic {
                 StoreTraffic::None => return None,
@@ -64,14 +68,17 @@ impl Workers {
                 }
             };
             // A worker rejects a connection from before its restart, or whose credential has ended.
-            for _ in 0..2 {
-                let connection = self.grpc_connection(worker).await.ok()?;
-                match WorkerAdminClient::new(connection.service()).store_progress(request).await {
-                    Ok(response) => return response.into_inner().silent_ms.map(Duration::from_millis),
-                    Err(status) => self.record_failure(worker, Some(&connection), &status),
+            let ask = async {
+                for _ in 0..2 {
+                    let connection = self.grpc_connection(worker).await.ok()?;
+                    match WorkerAdminClient::new(connection.service()).store_progress(request).await {
+                        Ok(response) => return response.into_inner().silent_ms.map(Duration::from_millis),
+                        Err(status) => self.record_failure(worker, Some(&connection), &status),
+                    }
                 }
-            }
-            None
+                None
+            };
+            timeout(REPORT_TIMEOUT.min(self.data_timeout()), ask).await.ok()?
         })
     }
 }

@@ -1,7 +1,9 @@
 //! Schedules uploads of cached files and reports their failures.
 
+use crate::cluster::silence::StoreTraffic;
 use crate::units::signed_ms;
-use crate::{FileSystem, Result};
+use crate::{FileStatus, FileSystem, Result};
+use futures::future::join_all;
 use proto::admin::{FailedPersist, FailedPersistsRequest, FailedPersistsResponse};
 use proto::grpc::file::{ScheduleAsyncPersistencePOptions, ScheduleAsyncPersistencePRequest};
 use std::time::Duration;
@@ -26,6 +28,16 @@ impl FileSystem {
     pub async fn persist_failure(&self, path: &GfsPath) -> Result<Option<FailedPersist>> {
         let request = FailedPersistsRequest { path: path.to_string() };
         Ok(self.shared.master.call("check the persist of", path.as_str(), request).await?.files.pop())
+    }
+
+    /// Returns how long no worker's uploads to the store of `file` have advanced, or `None` if no worker can tell.
+    #[doc(hidden)]
+    pub async fn upload_silence(&self, file: &FileStatus) -> Option<Duration> {
+        let workers = &self.shared.workers;
+        let live = workers.live(&self.shared.master, "persist", file.path.as_str()).await.ok()?;
+        let traffic = StoreTraffic::Upload { mount_id: file.mount_id };
+        let reports = join_all(live.members.iter().map(|worker| workers.store_silence(worker, traffic))).await;
+        reports.into_iter().flatten().min()
     }
 
     /// Lists the files whose upload is parked or fails repeatedly.

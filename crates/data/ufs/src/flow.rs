@@ -162,7 +162,7 @@ impl Slot {
                 state.dispatch(now);
                 let standstill_at = state.last_progress.map_or(called_at, |time| time.max(called_at)) + STANDSTILL;
                 if now >= standstill_at {
-                    state.queue.start(self.ticket);
+                    state.queue.force(self.ticket);
                 }
                 if state.queue.is_running(self.ticket) {
                     return;

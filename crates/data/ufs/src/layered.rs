@@ -158,6 +158,32 @@ impl Layered {
     ) -> Layered {
         let read_width = INITIAL_READ_WIDTH.max(options.ranges_in_flight.unwrap_or(0));
         let upload_width = INITIAL_UPLOAD_WIDTH.max(options.parts_in_flight.unwrap_or(0));
+        let downloads = Flow::new(Widths { initial: read_width, min: 1 });
+        let uploads = Flow::new(Widths { initial: upload_width, min: UPLOAD_WIDTH_MIN });
+        Layered::with_flows(inner, options, clock, entropy, downloads, uploads)
+    }
+
+    /// Wraps `inner`, which is this store with new settings. Running transfers keep the old ones, but share the link.
+    pub fn successor(&self, inner: Arc<dyn UnderStore>) -> Layered {
+        let Core { options, clock, backoff, downloads, uploads, .. } = &*self.core;
+        Layered::with_flows(
+            inner,
+            options.clone(),
+            clock.clone(),
+            backoff.entropy.clone(),
+            downloads.clone(),
+            uploads.clone(),
+        )
+    }
+
+    fn with_flows(
+        inner: Arc<dyn UnderStore>,
+        options: LayerOptions,
+        clock: Arc<dyn Clock>,
+        entropy: Arc<dyn Entropy>,
+        downloads: Arc<Flow>,
+        uploads: Arc<Flow>,
+    ) -> Layered {
         let core = Core {
             uri: inner.uri().into(),
             metrics: Arc::default(),
@@ -165,8 +191,8 @@ impl Layered {
             calls: Arc::new(Semaphore::new(options.calls_max)),
             streams: Arc::new(Semaphore::new(options.streams_max)),
             writes: Semaphore::new(options.writes_max),
-            downloads: Flow::new(Widths { initial: read_width, min: 1 }),
-            uploads: Flow::new(Widths { initial: upload_width, min: UPLOAD_WIDTH_MIN }),
+            downloads,
+            uploads,
             is_observed: inner.with_request_policy(RequestPolicy::default()).is_some(),
             budget: RetryBudget::default(),
             read_budget: RetryBudget::default(),

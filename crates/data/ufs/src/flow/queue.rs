@@ -73,6 +73,8 @@ pub(super) struct Queue {
 struct Running {
     cell: PriorityCell,
     counted_as: Priority,
+    /// The request started because nothing else moved, so pausing it would make way for nothing.
+    is_exempt: bool,
 }
 
 impl Queue {
@@ -114,8 +116,13 @@ impl Queue {
         }
     }
 
-    /// Starts a request if it is waiting, whatever the limit.
-    pub fn start(&mut self, ticket: u64) {
+    /// Starts a request if it is waiting, whatever the limit, and lets it run to its end.
+    pub fn force(&mut self, ticket: u64) {
+        self.start(ticket);
+        self.running.entry(ticket).and_modify(|running| running.is_exempt = true);
+    }
+
+    fn start(&mut self, ticket: u64) {
         let Some(cell) = self.waiting.remove(&ticket) else { return };
         cell.0.changed.notify_one();
         self.run(ticket, cell);
@@ -126,7 +133,7 @@ impl Queue {
     pub fn review(&mut self, ticket: u64, limit: Limit) -> bool {
         let Some(running) = self.running.get(&ticket) else { return false };
         let priority = running.cell.get();
-        if priority == running.counted_as && (priority == Priority::Reader || !limit.is_narrow) {
+        if priority == running.counted_as && (priority == Priority::Reader || !limit.is_narrow || running.is_exempt) {
             return true;
         }
         let was_counted_as = running.counted_as;
@@ -157,7 +164,7 @@ impl Queue {
     fn run(&mut self, ticket: u64, cell: PriorityCell) {
         let counted_as = cell.get();
         self.counts[counted_as as usize] += 1;
-        self.running.insert(ticket, Running { cell, counted_as });
+        self.running.insert(ticket, Running { cell, counted_as, is_exempt: false });
     }
 
     fn stop(&mut self, ticket: u64) -> Option<PriorityCell> {

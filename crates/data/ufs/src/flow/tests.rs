@@ -65,7 +65,8 @@ async fn a_queue_waits_while_others_advance_but_not_behind_silence() {
         flow.record_progress();
         assert!(tokio::time::timeout(STANDSTILL / 2, &mut queued).await.is_err());
     }
-    assert!(tokio::time::timeout(STANDSTILL, queued).await.is_ok());
+    let started = tokio::time::timeout(STANDSTILL, queued).await.expect("nothing has moved");
+    assert!(started.wait_for_turn().now_or_never().is_some(), "it is not paused again");
 }
 
 #[tokio::test(start_paused = true)]

@@ -45,6 +45,7 @@ struct Shared {
 struct State {
     last_heard: Instant,
     sent_bytes: u64,
+    is_hedge: bool,
 }
 
 impl Watch {
@@ -55,7 +56,7 @@ impl Watch {
     /// Watches an upload whose first `repeated_bytes` have been sent before.
     pub fn repeating(role: Role, repeated_bytes: u64) -> Watch {
         let started = Instant::now();
-        let state = Mutex::new(State { last_heard: started, sent_bytes: 0 });
+        let state = Mutex::new(State { last_heard: started, sent_bytes: 0, is_hedge: false });
         Watch(Arc::new(Shared { role, started, repeated_bytes, state }))
     }
 
@@ -71,6 +72,15 @@ impl Watch {
 
     pub fn sent_bytes(&self) -> u64 {
         self.0.state.lock().sent_bytes
+    }
+
+    /// Marks the request as the second copy of one that is still open.
+    pub fn mark_as_hedge(&self) {
+        self.0.state.lock().is_hedge = true;
+    }
+
+    pub fn is_hedge(&self) -> bool {
+        self.0.state.lock().is_hedge
     }
 
     /// Returns once the request has been silent for `limit` since this call.

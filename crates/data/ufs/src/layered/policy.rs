@@ -19,8 +19,6 @@ const BYTES_PER_TIMEOUT: u64 = 128 << 20;
 const COMPLETE_TIMEOUTS: u32 = 5;
 /// A smaller body does not wait for its turn, because it would be done in a small part of that wait.
 const QUEUED_BYTES_MIN: u64 = 256 << 10;
-/// A part is sent again after 1/N of the attempt timeout if later parts have been answered promptly.
-const STRAGGLER_SHARE: u32 = 3;
 
 /// The policy of a [`crate::Layered`]. The default sends each request once, without a deadline.
 #[derive(Clone, Default)]
@@ -29,8 +27,9 @@ pub struct RequestPolicy(pub(super) Option<Arc<Core>>);
 /// The work that a request requires of the store, which determines how long it may be silent.
 #[derive(Clone, Copy)]
 pub(crate) enum RequestCost {
-    /// A request whose response begins at once, such as a lookup or a download.
     Metadata,
+    /// A read that an upload or a copy has to wait for.
+    Download,
     /// A part of this many bytes. It publishes nothing, so a silent one can be sent again early.
     Part(u64),
     /// A whole object of this many bytes.
@@ -45,7 +44,7 @@ impl RequestCost {
     fn silence_max(self, options: &LayerOptions, timeouts: u32) -> Duration {
         let doubled = |times: u32| options.attempt_timeout.saturating_mul(2_u32.saturating_pow(times));
         match self {
-            RequestCost::Metadata => doubled(timeouts.min(1)),
+            RequestCost::Metadata | RequestCost::Download => doubled(timeouts.min(1)),
             RequestCost::Part(_) => doubled(timeouts).min(options.transfer_timeout),
             RequestCost::Put(bytes) | RequestCost::Copy(bytes) => {
                 let count = u32::try_from(bytes.div_ceil(BYTES_PER_TIMEOUT).max(1)).unwrap_or(u32::MAX);
@@ -61,28 +60,25 @@ impl RequestCost {
                 Role::Measured(uploads.clone())
             }
             RequestCost::Metadata => Role::None,
-            RequestCost::Part(_) | RequestCost::Put(_) | RequestCost::Copy(_) | RequestCost::Complete => {
-                Role::Progress(uploads.clone())
-            }
+            RequestCost::Download
+            | RequestCost::Part(_)
+            | RequestCost::Put(_)
+            | RequestCost::Copy(_)
+            | RequestCost::Complete => Role::Progress(uploads.clone()),
         }
     }
 }
 
 /// Returns the time waited once a part should be cancelled and sent again.
-async fn part_expiry(watch: &Watch, options: &LayerOptions, silence_max: Duration, is_first: bool) -> Duration {
-    let straggler_floor = options.attempt_timeout / STRAGGLER_SHARE;
+async fn part_expiry(watch: &Watch, options: &LayerOptions, silence_max: Duration) -> Duration {
     loop {
-        let mut waited = silence_max;
-        tokio::select! {
-            () = watch.silent_for(silence_max) => {}
-            () = watch.straggling(straggler_floor), if is_first => waited = straggler_floor,
-        }
+        watch.silent_for(silence_max).await;
         // A proxy may still hold much of a body that was slow to send, and will pass it on just as slowly.
-        let drain_time = watch.active_time().min(options.transfer_timeout.saturating_sub(waited));
+        let drain_time = watch.active_time().min(options.transfer_timeout.saturating_sub(silence_max));
         let sent_bytes = watch.sent_bytes();
         tokio::time::sleep(drain_time).await;
         if watch.sent_bytes() == sent_bytes {
-            return waited + drain_time;
+            return silence_max + drain_time;
         }
     }
 }
@@ -159,7 +155,7 @@ impl RequestPolicy {
             let silence_max = cost.silence_max(&core.options, timeouts);
             let expiry = async {
                 if is_part {
-                    return part_expiry(&watch, &core.options, silence_max, timeouts == 0).await;
+                    return part_expiry(&watch, &core.options, silence_max).await;
                 }
                 watch.silent_for(silence_max).await;
                 silence_max

@@ -101,12 +101,17 @@ async fn repeat_straggler<'a>(
 ) -> Result<ReadStream, UfsError> {
     watch.straggling(STRAGGLER_FLOOR).await;
     core.metrics.record_retry(Verb::Read);
-    Box::pin(core.attempt(Verb::Read, key, core.options.attempt_timeout, read())).await
+    let hedge = async {
+        Watch::current().expect("an attempt has a watch").mark_as_hedge();
+        read().await
+    };
+    Box::pin(core.attempt(Verb::Read, key, core.options.attempt_timeout, hedge)).await
 }
 
 impl ResumableRead {
     async fn next(mut self) -> Result<Option<(Bytes, ResumableRead)>, UfsError> {
-        if !self.range.is_empty() {
+        // A store may close a connection that is paused for long.
+        if !self.range.is_empty() && !self.may_be_whole {
             self.slot.wait_for_turn().await;
         }
         let mut attempts = Attempts::begin();

@@ -394,14 +394,14 @@ pub(super) async fn copy_part(
     let call = call.vendor_header("copy-source-range", format!("bytes={}-{}", range.start, range.end - 1));
     if bucket.provider.protocol == Protocol::Blob {
         azure::copy::copy_block(&target.store, &call, range.end - range.start).await?;
-        return Ok(Receipt { number, tag: String::new(), crc32c: None });
+        return Ok(Receipt { number, tag: String::new(), crc32c: None, was_resent: false });
     }
     let send = || call.document::<xml::Stored>("CopyPartResult");
     let stored = policy.run(Verb::Copy, &target.key, RequestCost::Copy(range.end - range.start), send).await;
     if stored.as_ref().is_err_and(UfsError::is_unsupported) {
         bucket.learn(Quirk::NoPartCopy);
     }
-    Ok(Receipt { number, tag: stored?.e_tag, crc32c: None })
+    Ok(Receipt { number, tag: stored?.e_tag, crc32c: None, was_resent: false })
 }
 
 /// Names the source of a copy request and pins its content.

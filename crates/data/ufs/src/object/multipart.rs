@@ -67,6 +67,8 @@ pub(super) struct Receipt {
     /// Empty for a block in Azure.
     pub tag: String,
     pub crc32c: Option<String>,
+    /// An earlier attempt may still replace the part. Under KMS, the same bytes then have another ETag.
+    pub was_resent: bool,
 }
 
 pub(super) struct Multipart {
@@ -226,6 +228,25 @@ impl Multipart {
         Some(bare_tag(&stored.e_tag)).filter(|tag| !tag.is_empty()).ok_or_else(|| call.malformed("its ETag is empty"))
     }
 
+    /// Asks the store for the ETags of the parts that were sent more than once. Returns whether there were any.
+    pub async fn refresh_resent_parts(&mut self) -> Result<bool, UfsError> {
+        let Target { store, key, verb, id, .. } = &*self.target;
+        let mut has_any = false;
+        for receipt in self.receipts.iter_mut().filter(|receipt| receipt.was_resent) {
+            let call = store.bucket.call(*verb, Method::GET, key).headers(&store.bucket.options.customer_key);
+            let previous = (receipt.number - 1).to_string();
+            let call = call.query("max-parts", "1").query("part-number-marker", &previous).query("uploadId", id);
+            let list = || call.document::<xml::Parts>("ListPartsResult");
+            let listed = store.policy.run(*verb, key, RequestCost::Metadata, list).await?.parts;
+            if let Some(part) = listed.into_iter().find(|part| part.part_number == receipt.number) {
+                receipt.tag = part.e_tag;
+            }
+            receipt.was_resent = false;
+            has_any = true;
+        }
+        Ok(has_any)
+    }
+
     /// Learns from the error of a completion, and makes it final if a retry cannot succeed.
     fn interpret(&self, error: UfsError) -> UfsError {
         match error.failure() {
@@ -253,7 +274,7 @@ impl Multipart {
             return blocks::put_block_list(put, id, &self.receipts);
         }
         let mut parts = String::new();
-        for Receipt { number, tag, crc32c } in &self.receipts {
+        for Receipt { number, tag, crc32c, .. } in &self.receipts {
             let checksum = crc32c
                 .as_ref()
                 .map(|checksum| format!("<ChecksumCRC32C>{checksum}</ChecksumCRC32C>"))
@@ -361,6 +382,11 @@ pub(super) async fn abort(bucket: &Bucket, key: &Key, id: &str) -> Result<(), Uf
 /// Returns whether a completion failed in a race, after which its condition may still hold for a new upload.
 pub(super) fn is_conflict(error: &UfsError) -> bool {
     matches!(error.failure(), Failure::Changed { found, .. } if names_conflict(found))
+}
+
+/// Returns whether a completion failed because the store has another ETag for one of its parts.
+pub(super) fn is_invalid_part(error: &UfsError) -> bool {
+    matches!(error.failure(), Failure::BadRequest { words } if words.starts_with("InvalidPart"))
 }
 
 fn names_conflict(detail: &str) -> bool {

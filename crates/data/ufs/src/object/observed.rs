@@ -6,15 +6,19 @@ use super::network::{Body, Chunks, Transport};
 use crate::error::Failure;
 use crate::flow::Watch;
 use async_trait::async_trait;
-use http::{Request, Response};
+use http::{HeaderValue, Request, Response};
 use std::sync::Arc;
 
 pub(super) struct Observed(pub Arc<dyn Transport>);
 
 #[async_trait]
 impl Transport for Observed {
-    async fn fetch(&self, request: Request<Chunks>) -> Result<Response<Body>, Failure> {
+    async fn fetch(&self, mut request: Request<Chunks>) -> Result<Response<Body>, Failure> {
         let Some(watch) = Watch::current() else { return self.0.fetch(request).await };
+        if watch.is_hedge() {
+            // Amazon's SDKs mark their retries in this way, so that a store or a proxy can tell them from new requests.
+            request.headers_mut().insert("amz-sdk-request", HeaderValue::from_static("attempt=2"));
+        }
         let response = self.0.fetch(request).await?;
         if !response.status().is_success() {
             watch.hear();

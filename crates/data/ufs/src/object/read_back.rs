@@ -37,7 +37,7 @@ impl SentBytes {
                 }
                 Ok(digest.finalize())
             };
-            let next = store.policy.run(Verb::Read, key, RequestCost::Metadata, hash).await?;
+            let next = store.policy.run(Verb::Read, key, RequestCost::Download, hash).await?;
             checksum =
                 if start == self.start { next } else { checksum_combine(self.algorithm, checksum, next, length) };
             start += length;

@@ -114,8 +114,12 @@ impl RelayedUpload {
         condition: Condition,
         is_repeated: bool,
     ) -> Box<dyn Writer> {
-        let receipt =
-            |(number, tag): (u32, String)| Receipt { number: number.into(), tag: format!("\"{tag}\""), crc32c: None };
+        let receipt = |(number, tag): (u32, String)| Receipt {
+            number: number.into(),
+            tag: format!("\"{tag}\""),
+            crc32c: None,
+            was_resent: false,
+        };
         let upload = Multipart::borrowed(Arc::clone(&self.0), parts.into_iter().map(receipt).collect());
         let options = WriteOptions { condition, ..WriteOptions::default() };
         Box::new(ObjectWriter::completing(&self.0.store, &self.0.key, options, upload, length, is_repeated))

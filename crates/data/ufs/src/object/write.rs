@@ -1,7 +1,7 @@
 //! Writes an object with one PUT if it fits one part, and otherwise with concurrent parts.
 
 use super::condition::Mutation;
-use super::multipart::{Multipart, Receipt, Target, is_conflict, part_bytes};
+use super::multipart::{Multipart, Receipt, Target, is_conflict, is_invalid_part, part_bytes};
 use super::part::{Part, PartBuffer};
 use super::provider::{Protocol, may_drop_tags};
 use super::read_back::SentBytes;
@@ -23,6 +23,7 @@ use http::{HeaderMap, HeaderValue, Method};
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use types::{Fingerprint, Quirk};
 
 /// When the memory budget is exhausted, a writer with this many parts in flight waits for them instead of spilling.
@@ -242,6 +243,11 @@ impl ObjectWriter {
                 self.upload.take().expect("a part was started").completed().await;
                 self.verify(Some(tag)).await
             }
+            Err(error) if is_invalid_part(&error) => {
+                let upload = self.upload.as_mut().expect("a part was started");
+                let may_succeed = Box::pin(upload.refresh_resent_parts()).await == Ok(true);
+                if may_succeed { Box::pin(self.finish_multipart()).await } else { Err(error) }
+            }
             Err(error) if is_conflict(&error) && !upload.is_borrowed() => {
                 self.store.policy.run(Verb::Write, &self.key, RequestCost::Metadata, || self.check_condition()).await?;
                 let words = "a concurrent request on this key voided the upload; write the file again".to_owned();
@@ -394,7 +400,9 @@ pub(super) async fn send_part(
         Digest::Crc => part.attach(target.part_call(number)),
         Digest::Md5 => part.attach_with_md5(target.part_call(number)).await,
     };
+    let attempts = AtomicU32::new(0);
     let send = || async {
+        attempts.fetch_add(1, Ordering::Relaxed);
         let response = call.send().await?;
         if crc64_of(response.headers()).is_some_and(|crc| crc != part.crc64) {
             return Err(call.error(Failure::Unreachable { words: format!("part {number} was corrupted in transit") }));
@@ -412,6 +420,7 @@ pub(super) async fn send_part(
         number,
         tag,
         crc32c: (call.bucket.provider.accepts_crc32c && digest == Digest::Crc).then_some(part.crc32c),
+        was_resent: attempts.into_inner() > 1,
     })
 }
 

@@ -79,6 +79,20 @@ pub(super) struct Stored {
     pub last_modified: Option<String>,
 }
 
+/// `ListPartsResult`.
+#[derive(Deserialize)]
+pub(super) struct Parts {
+    #[serde(default, rename = "Part")]
+    pub parts: Vec<ListedPart>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct ListedPart {
+    pub part_number: u64,
+    pub e_tag: String,
+}
+
 /// `DeleteResult`. In quiet mode it lists only failures.
 #[derive(Deserialize)]
 pub(super) struct Deleted {

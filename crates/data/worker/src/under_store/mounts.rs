@@ -207,8 +207,10 @@ impl Mounts {
             (Err(error), _) => return Err(error),
         };
         let direct = (self.opener)(&info).map_err(|source| WorkerError::StoreOpen { mount: mount.0, source })?;
-        let layered =
-            Layered::new(Arc::clone(&direct), self.options.clone(), Arc::clone(&self.clock), Arc::clone(&self.entropy));
+        let layered = match open.get(&mount) {
+            Some(previous) => previous.layered.successor(Arc::clone(&direct)),
+            None => Layered::new(Arc::clone(&direct), self.options.clone(), self.clock.clone(), self.entropy.clone()),
+        };
         let layered = layered.metered(Arc::clone(&self.metrics.spaces.stats_of_mount(mount).usage));
         let layered = Arc::new(layered.rate_limited(Arc::clone(&self.rates), mount));
         let reachability = Arc::clone(layered.reachability());

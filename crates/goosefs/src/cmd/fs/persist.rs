@@ -25,7 +25,7 @@ const MISSING_BLOCK_FAILURES: u32 = 10;
 pub struct Args {
     #[arg(required = true, value_name = "PATH")]
     pub(super) paths: Vec<PathArg>,
-    /// How long to wait for one file
+    /// How long to wait for one file while no upload advances
     #[arg(short = 't', long, value_name = "TIME", default_value = "20min", value_parser = parse_time)]
     timeout: Duration,
     /// Delay before the upload starts
@@ -76,7 +76,7 @@ async fn persist_all(fs: &FileSystem, args: &Args, failures: &mut Failures) -> a
     }
     let bar = progress::bytes(scheduled.iter().map(|file| file.length).sum(), "persist")
         .with_finish(ProgressFinish::AndClear);
-    // Only a finished upload restarts the timeout, so a store outage costs one timeout instead of one per file.
+    // Only progress restarts the timeout, so a store outage costs one timeout instead of one per file.
     let mut last_progress = Instant::now();
     for FileStatus { path, length, .. } in &scheduled {
         match await_persisted_since(fs, path, last_progress, args.timeout + args.wait).await {
@@ -128,7 +128,7 @@ async fn await_persisted_since(
     start: Instant,
     timeout: Duration,
 ) -> anyhow::Result<Option<String>> {
-    let deadline = start + timeout;
+    let mut deadline = start + timeout;
     loop {
         let status = fs.status(path).await?;
         match status.persistence {
@@ -145,6 +145,13 @@ async fn await_persisted_since(
         if let Some(failure) = failure.as_ref().filter(|it| has_missing_block && it.failures >= MISSING_BLOCK_FAILURES)
         {
             anyhow::bail!("cannot persist {path}: {}; it stays scheduled in case its worker returns", failure.error);
+        }
+        // Other files' uploads count too, because this one may be queued behind them.
+        if Instant::now() >= deadline
+            && failure.is_none()
+            && let Some(silence) = Box::pin(fs.upload_silence(&status)).await
+        {
+            deadline = Instant::now() + timeout.saturating_sub(silence);
         }
         if Instant::now() >= deadline {
             let seconds = timeout.as_secs();

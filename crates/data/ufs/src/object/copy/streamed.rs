@@ -46,7 +46,7 @@ async fn read_range(store: &ObjectStore, source: &ObjectVersion, range: Range<u6
     let key = Key::unchecked(&source.key);
     let fetch =
         || async { read::open(&store.bucket, &key, range.clone(), source.fingerprint.as_ref()).await?.collect().await };
-    store.policy.run(Verb::Read, &key, RequestCost::Metadata, fetch).await
+    store.policy.run(Verb::Read, &key, RequestCost::Download, fetch).await
 }
 
 impl CopyJob<'_> {
