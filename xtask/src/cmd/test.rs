@@ -21,8 +21,8 @@ use std::time::{Duration, Instant};
 const SUITE_LIMIT: Duration = Duration::from_secs(90 * 60);
 /// The cargo command that builds everything the tests use.
 pub const BUILD: [&str; 5] = ["build", "--workspace", "--bins", "--tests", "--locked"];
-/// The lints use only the CPU time that the tests leave idle.
-const LINT_NICENESS: i32 = 19;
+/// Work beside the Python tests uses only the CPU time that they leave idle.
+const BACKGROUND_NICENESS: i32 = 19;
 
 /// Run the lints and the tests, and print the time and counts per suite
 #[derive(Args, Debug)]
@@ -61,14 +61,20 @@ impl Test {
         }
         let mut report = Report::default();
         for run in self.plan(&tree, &shards)? {
-            run.build(&mut report, &root)?;
-            run.rust(&mut report, &root)?;
-            // Clippy locks the target directory, so it cannot overlap the Rust tests.
-            report.concurrently(&[&|report| run.python(report, &root), &|report| {
-                // On Linux, this affects only the calling thread and its child processes.
-                rustix::process::nice(LINT_NICENESS)?;
-                self.lint(&run.scope, report, &root)
-            }])?;
+            if run.scope == Scope::Default && self.filters.is_empty() {
+                // The Rust tests take long to compile, and can use the CPU time that the Python tests leave idle.
+                run.build_programs(&mut report, &root)?;
+                beside_python_tests(&run, &mut report, &root, |report| {
+                    // The build comes last because, unlike most lints, it uses every core once pytest has finished.
+                    self.lint(&run.scope, report, &root)?;
+                    run.build_rust_tests(report, &root)
+                })?;
+                run.rust(&mut report, &root)?;
+            } else {
+                run.build(&mut report, &root)?;
+                run.rust(&mut report, &root)?;
+                beside_python_tests(&run, &mut report, &root, |report| self.lint(&run.scope, report, &root))?;
+            }
         }
         let hint = if self.full { "" } else { ", or use --full to search all tests" };
         ensure!(!report.suites.is_empty(), "no test matches {}; check the spelling{hint}", self.filters.join(" or "));
@@ -114,4 +120,20 @@ impl Test {
         }
         Ok(runs)
     }
+}
+
+/// Runs the Python tests, and concurrently `work` at the lowest priority.
+///
+/// Nothing runs beside the Rust tests: they need cargo's lock on the target directory, and some measure elapsed time.
+fn beside_python_tests(
+    run: &Run,
+    report: &mut Report,
+    root: &Path,
+    work: impl Fn(&mut Report) -> Result<()> + Sync,
+) -> Result<()> {
+    report.concurrently(&[&|report| run.python(report, root), &|report| {
+        // On Linux, this affects only the calling thread and its child processes.
+        rustix::process::nice(BACKGROUND_NICENESS)?;
+        work(report)
+    }])
 }

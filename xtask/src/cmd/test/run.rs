@@ -37,30 +37,38 @@ pub struct Run {
 }
 
 impl Run {
-    /// Builds the selected Rust tests, and the server and the two native libraries for the Python tests.
+    /// Builds the selected Rust tests, and the programs for the Python tests.
     pub fn build(&self, report: &mut Report, root: &Path) -> Result<()> {
-        let mut commands = Vec::new();
-        if !self.selection.filtersets.is_empty() {
-            let mut cargo = self.cargo(root, &["test", "--no-run"]);
-            cargo.args(&self.selection.targets);
-            commands.push(cargo);
-        }
-        if !self.selection.pytest.is_empty() {
-            // These packages have no examples: the flag only enables the features of their dev-dependencies.
-            let mut cargo = self.cargo(root, &["build", "--bin=goosefs", "--lib", "--examples"]);
-            cargo.arg("--package=python").args(FEATURE_PACKAGES);
-            cargo.args((self.scope != Scope::Quick).then_some("--package=hadoop"));
-            commands.push(cargo);
-        }
-        if commands.is_empty() {
+        self.build_rust_tests(report, root)?;
+        self.build_programs(report, root)
+    }
+
+    /// Builds the selected Rust tests.
+    pub fn build_rust_tests(&self, report: &mut Report, root: &Path) -> Result<()> {
+        if self.selection.filtersets.is_empty() {
             return Ok(());
         }
-        report.phase(&self.title("build"), || {
-            for cargo in commands {
-                ensure!(suite::run(cargo, self.limit, suite::echo)?.success(), "the build failed");
-            }
-            Ok(())
-        })
+        let mut cargo = self.cargo(root, &["test", "--no-run"]);
+        cargo.args(&self.selection.targets);
+        self.compile(report, "build of the Rust tests", cargo)
+    }
+
+    /// Builds the server and the two native libraries for the Python tests.
+    pub fn build_programs(&self, report: &mut Report, root: &Path) -> Result<()> {
+        if self.selection.pytest.is_empty() {
+            return Ok(());
+        }
+        // These packages have no examples: the flag only enables the features of their dev-dependencies.
+        let mut cargo = self.cargo(root, &["build", "--bin=goosefs", "--lib", "--examples"]);
+        cargo.arg("--package=python").args(FEATURE_PACKAGES);
+        cargo.args((self.scope != Scope::Quick).then_some("--package=hadoop"));
+        self.compile(report, "build of the programs", cargo)
+    }
+
+    fn compile(&self, report: &mut Report, phase: &str, cargo: Command) -> Result<()> {
+        let status = report.phase(&self.title(phase), || suite::run(cargo, self.limit, suite::echo))?;
+        ensure!(status.success(), "the {phase} failed");
+        Ok(())
     }
 
     /// Runs the selected Rust tests.
@@ -103,7 +111,7 @@ impl Run {
         report.run_junit(&self.title("Rust tests"), nextest, &reports.join(profile).join("nextest.xml"), self.limit)
     }
 
-    /// Runs the selected Python tests against the programs from [`Run::build`].
+    /// Runs the selected Python tests against the programs from [`Run::build_programs`].
     pub fn python(&self, report: &mut Report, root: &Path) -> Result<()> {
         if self.selection.pytest.is_empty() {
             return Ok(());
