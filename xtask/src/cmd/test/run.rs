@@ -53,7 +53,7 @@ impl Run {
         self.compile(report, "build of the Rust tests", cargo)
     }
 
-    /// Builds the server and the two native libraries for the Python tests.
+    /// Builds the server, the two native libraries and the remote store for the Python tests.
     pub fn build_programs(&self, report: &mut Report, root: &Path) -> Result<()> {
         if self.selection.pytest.is_empty() {
             return Ok(());
@@ -61,7 +61,9 @@ impl Run {
         // These packages have no examples: the flag only enables the features of their dev-dependencies.
         let mut cargo = self.cargo(root, &["build", "--bin=goosefs", "--lib", "--examples"]);
         cargo.arg("--package=python").args(FEATURE_PACKAGES);
-        cargo.args((self.scope != Scope::Quick).then_some("--package=hadoop"));
+        if self.scope != Scope::Quick {
+            cargo.args(["--package=hadoop", "--bin=bench"]);
+        }
         self.compile(report, "build of the programs", cargo)
     }
 
@@ -137,6 +139,7 @@ impl Run {
             .args(&self.selection.pytest)
             .env("GOOSEFS_JNI_LIB", programs.join("libgoosefs_hadoop.so"))
             .env("GOOSEFS_PYTHON_LIB", programs.join("libgoosefs_io.so"))
+            .env("GOOSEFS_BENCH_TOOL", programs.join("bench"))
             .env("GOOSEFS_BIN", programs.join("goosefs"));
         self.configure(&mut pytest, root);
         report.run_junit(&self.title("Python tests"), pytest, &junit, self.limit)
