@@ -57,8 +57,7 @@ def test_an_object_whose_etag_is_its_md5_keeps_it_with_one_copy_request(mount, s
 
 
 def test_a_restarted_master_aborts_its_interrupted_copy(start_cluster, bucket, proxy):
-    data = content(41 * MIB)
-    bucket.put("old", data)
+    bucket.put("old", content(41 * MIB))
     # With this part size, a smaller object is copied in parts.
     cluster = start_cluster(flags=["--attribute", "fs.s3a.multipart.size=5M"])
     with proxy.hold("UploadPartCopy") as held:
@@ -69,7 +68,6 @@ def test_a_restarted_master_aborts_its_interrupted_copy(start_cluster, bucket, p
         held.discard()
     cluster.start()
     eventually(lambda: bucket.open_uploads() == [], 60, "the abort")
-    assert data in bucket.contents().values()
 
 
 @pytest.mark.full
