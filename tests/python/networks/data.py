@@ -6,14 +6,23 @@ from stores.s3 import Bucket
 
 MIB = 1 << 20
 PART_BYTES = 8 * MIB
-# The worker gives up before its clients do, as with the defaults.
-SHORT_TIMEOUTS = {
-    "goosefs.worker.ufs.read.timeout": "3s",
-    "goosefs.fuse.request.timeout": "4s",
-    "goosefs.proxy.s3.idle.timeout": "4s",
-    "goosefs.user.master.polling.timeout": "4s",
-    "goosefs.user.streaming.data.timeout": "4s",
-}
+
+
+def short_timeouts(seconds: int) -> dict[str, str]:
+    """Returns settings with which clients wait this long. The worker gives up before them, as with the defaults."""
+    return {
+        "goosefs.worker.ufs.read.timeout": f"{seconds - 1}s",
+        "goosefs.fuse.request.timeout": f"{seconds}s",
+        "goosefs.proxy.s3.idle.timeout": f"{seconds}s",
+        "goosefs.user.master.polling.timeout": f"{seconds}s",
+        "goosefs.user.streaming.data.timeout": f"{seconds}s",
+    }
+
+
+# For transfers that must succeed. A busy machine needs seconds to open a dozen stores, and nothing advances meanwhile.
+SHORT_TIMEOUTS = short_timeouts(12)
+# For transfers that must fail.
+SHORTEST_TIMEOUTS = short_timeouts(4)
 
 
 def content(size: int, seed: str = "") -> bytes:

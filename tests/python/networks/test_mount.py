@@ -12,7 +12,7 @@ from networks.data import MIB, SHORT_TIMEOUTS, content, put_in_parts
 WAIT_SECONDS = 240
 
 
-@pytest.mark.parametrize("settings, size", [(SHORT_TIMEOUTS, 12 * MIB), full({}, 112 * MIB)], ids=["short", "default"])
+@pytest.mark.parametrize("settings, size", [(SHORT_TIMEOUTS, 30 * MIB), full({}, 112 * MIB)], ids=["short", "default"])
 def test_cp_succeeds_over_a_slow_uplink(start_remote, mount_bucket, spawn, bucket, tmp_path, settings, size):
     data = content(size)
     (tmp_path / "source").write_bytes(data)

@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 from full_cache.conftest import full
-from networks.data import MIB, SHORT_TIMEOUTS
+from networks.data import MIB, SHORT_TIMEOUTS, SHORTEST_TIMEOUTS
 from networks.transfers import ACCESS_PATHS, CLIENTS, DIRECTIONS, Deployment, Transfer
 
 MBIT_PER_S = 125_000
@@ -41,9 +41,9 @@ def assert_all_succeed(deployment, link_seconds):
     assert {name: ratio for name, ratio in ratios.items() if ratio > TRAFFIC_RATIO_MAX} == {}
 
 
-# The link needs 13 s, or 143 s, which is more than the default deadline of any request.
+# The link needs 25 s, or 143 s, which is more than the default deadline of any request.
 @pytest.mark.parametrize(
-    "settings, size", [(SHORT_TIMEOUTS, 3 * MIB // 2), full({}, 17 * MIB)], ids=["short", "default"]
+    "settings, size", [(SHORT_TIMEOUTS, 3 * MIB), full({}, 17 * MIB)], ids=["short", "default"]
 )
 def test_a_slow_transfer_succeeds_alone(deploy, settings, size):
     deployment = deploy(settings)
@@ -51,8 +51,8 @@ def test_a_slow_transfer_succeeds_alone(deploy, settings, size):
     assert_all_succeed(deployment, size / MBIT_PER_S)
 
 
-# The link needs 13 s, or 141 s. Each file fits in one request.
-@pytest.mark.parametrize("settings, size", [(SHORT_TIMEOUTS, 640 << 10), full({}, 7 * MIB)], ids=["short", "default"])
+# The link needs 25 s, or 141 s. Each file fits in one request.
+@pytest.mark.parametrize("settings, size", [(SHORT_TIMEOUTS, 1280 << 10), full({}, 7 * MIB)], ids=["short", "default"])
 def test_slow_transfers_succeed_beside_twenty_others_and_renames_and_listings_work(deploy, bucket, settings, size):
     deployment = deploy(settings)
     for namespace in DIRECTIONS:
@@ -99,8 +99,8 @@ def kill_worker(deployment):
     "fault, settings, clients, seconds",
     [
         # The other clients wait a minute more, while the master asks the store whether their writes have arrived.
-        pytest.param(freeze_store, SHORT_TIMEOUTS, ("mount", "gateway"), 60, id="frozen-store-short"),
-        pytest.param(freeze_worker, SHORT_TIMEOUTS, CLIENTS, 90, id="frozen-worker-short"),
+        pytest.param(freeze_store, SHORTEST_TIMEOUTS, ("mount", "gateway"), 60, id="frozen-store-short"),
+        pytest.param(freeze_worker, SHORTEST_TIMEOUTS, CLIENTS, 90, id="frozen-worker-short"),
         pytest.param(freeze_store, {}, CLIENTS, 400, id="frozen-store-default", marks=pytest.mark.full),
         pytest.param(freeze_worker, {}, CLIENTS, 300, id="frozen-worker-default", marks=pytest.mark.full),
         pytest.param(kill_worker, {}, CLIENTS, 180, id="killed-worker-default", marks=pytest.mark.full),
