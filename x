@@ -335,7 +335,7 @@ prepare() {
       prepare_rocksdb static
       printf '%s\n' "$static"
       ;;
-    static-binary | previous-release | third-release | second-release | first-release)
+    static-binary | previous-release | fourth-release | third-release | second-release | first-release)
       prepare_machine build
       prepare_rocksdb any
       if [ "$1" = static-binary ]; then
@@ -348,7 +348,7 @@ prepare() {
       ;;
     *)
       prepare_tool "$1" "bench-tool, wheel," \
-        "static-rocksdb, static-binary, previous-release, third-release, second-release or first-release"
+        "static-rocksdb, static-binary, previous-release, fourth-release, third-release, second-release or first-release"
       ;;
   esac
 }

@@ -14,8 +14,10 @@ pub struct Release {
     variable: &'static str,
 }
 
-/// Release 0.4.0, the starting point of the upgrade tests.
-pub const PREVIOUS: Release = Release { commit: "821c63cc6967", variable: "GOOSEFS_OLD_BIN" };
+/// Release 0.5.0, the starting point of the upgrade tests.
+pub const PREVIOUS: Release = Release { commit: "260d8260ca49", variable: "GOOSEFS_OLD_BIN" };
+/// Release 0.4.0, for tests of the files and behaviour that 0.5.0 replaced.
+pub(crate) const FOURTH: Release = Release { commit: "821c63cc6967", variable: "GOOSEFS_FOURTH_BIN" };
 /// Release 0.3.0, for tests of a cluster that lacks the features of 0.4.0.
 pub(crate) const THIRD: Release = Release { commit: "256f532342de", variable: "GOOSEFS_THIRD_BIN" };
 /// Release 0.2.0, for tests of the formats and requests that 0.3.0 replaced.

@@ -5,6 +5,7 @@ import signal
 import pytest
 
 from launcher import eventually
+from prerequisites import prepare
 
 pytestmark = pytest.mark.shared_cluster
 DATA = b"content" * 1000
@@ -68,12 +69,14 @@ def test_a_private_upload_that_is_interrupted_at_its_commit_stays_private(cluste
     assert "may not" in cluster.run("fs", "cat", "/data/target", user="guest").stderr
 
 
-def test_a_copy_replaces_the_leftover_of_the_previous_release(cluster, bucket, proxy, tmp_path, old_binary):
+@pytest.mark.full
+def test_a_copy_replaces_the_leftover_of_release_0_4(cluster, bucket, proxy, tmp_path):
+    fourth_binary = prepare("fourth-release")
     source = tmp_path / "source"
     source.write_bytes(DATA)
     command = ["fs", "copyFromLocal", f"-Dgoosefs.home={tmp_path}", source, "/data/target"]
     with proxy.hold("PutObject") as held, pytest.MonkeyPatch.context() as patch:
-        patch.setattr(cluster, "binary", old_binary)
+        patch.setattr(cluster, "binary", fourth_binary)
         copy = cluster.spawn(*command)
         held.wait()
         copy.kill()

@@ -10,16 +10,17 @@ import os
 import pytest
 
 from conftest import eventually
+from prerequisites import prepare
 
 pytestmark = pytest.mark.full
 
 DELETES = ("DeleteObject", "DeleteObjects")
 
 
-@pytest.fixture(params=["second_binary", "third_binary", "old_binary"])
+@pytest.fixture(params=["second-release", "third-release", "fourth-release", "previous-release"])
 def earlier_binary(request):
     """The binary of each release that records the versions."""
-    return request.getfixturevalue(request.param)
+    return prepare(request.param)
 
 
 def parts(directory):

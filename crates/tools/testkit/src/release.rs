@@ -21,6 +21,8 @@ pub enum Release {
     First,
     /// Release 0.3.0.
     Third,
+    /// Release 0.4.0.
+    Fourth,
 }
 
 impl Release {
@@ -29,6 +31,7 @@ impl Release {
     pub fn binary(self) -> Option<PathBuf> {
         let name = match self {
             Release::Previous => "previous-release",
+            Release::Fourth => "fourth-release",
             Release::Third => "third-release",
             Release::Second => "second-release",
             Release::First => "first-release",
