@@ -2,8 +2,8 @@
 
 An archive holds the directories of a cluster that was killed, its under stores, and the values that the release
 reported. The family `features` has the state of feature levels up to 12. The family `secured` has that of levels 13 to
-15, some of which needs TLS, and `teams` that of levels 16 to 23. Each of the two `PARTS` has all the state of its
-family.
+15, some of which needs TLS, `teams` that of levels 16 to 23, and `zones` that of level 24. Each of the two `PARTS` has
+all the state of its family. The family `mount` has no parts: it is the home directory of a user of `goosefs mount`.
 """
 
 import json
@@ -18,6 +18,9 @@ BYTES_MAX = 200_000
 KINDS = ("ROCKS", "HEAP", "SHARED", "BACKUP")
 SECURED_KINDS = ("ROCKS", "HEAP")
 TEAMS_KINDS = ("ROCKS", "HEAP", "BACKUP")
+ZONES_KINDS = ("ROCKS", "HEAP")
+# How the mount of a store has ended.
+MOUNT_KINDS = ("UNMOUNTED", "KILLED")
 # The first namespace was filled before the last checkpoint, and the second after it.
 PARTS = ("checkpoint", "journal")
 
@@ -47,12 +50,12 @@ def metastore(kind: str) -> dict[str, str]:
     return {"goosefs.master.metastore": "HEAP" if kind == "HEAP" else "ROCKS"}
 
 
-def pack(directory: Path, expected: Json, archive: Path) -> None:
+def pack(directory: Path, expected: Json, archive: Path, excluded: tuple[str, ...] = ()) -> None:
     (directory / EXPECTED).write_text(json.dumps(expected, indent=1, sort_keys=True))
     archive.parent.mkdir(parents=True, exist_ok=True)
     # The POSIX format keeps nanoseconds, which are part of a local file's fingerprint.
     options = ["--format=posix", "--owner=0", "--group=0", "--numeric-owner", "--sort=name", "--sparse"]
-    options += ["--no-wildcards-match-slash", *(f"--exclude={pattern}" for pattern in EXCLUDED)]
+    options += ["--no-wildcards-match-slash", *(f"--exclude={pattern}" for pattern in EXCLUDED + excluded)]
     if (directory / BACKUP).exists():
         options += ["--exclude=./journal", "--exclude=./metastore"]
     subprocess.run(["tar", *options, "-czf", archive, "-C", directory, "."], check=True)

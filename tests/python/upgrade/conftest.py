@@ -4,6 +4,7 @@ The tests of one archive share its servers, so each changes only its own files.
 """
 
 import contextlib
+import itertools
 import os
 import shutil
 
@@ -26,11 +27,11 @@ STARTS = {"rocks": "ROCKS", "heap": "HEAP", "backup": "BACKUP", "shared": "SHARE
 
 
 def cases(releases, starts):
-    """Returns every pair of a release and a way to start. After 0.3.0, all ways but the first are heavy tests."""
+    """Returns every pair of a release and a way to start. After 0.3.0, all but the latest's first way are heavy."""
+    light = (max(releases, default=None), next(iter(starts)))
     return [
-        pytest.param((release, start), marks=() if index == 0 or release in ("0.2.0", "0.3.0") else pytest.mark.full)
-        for release in releases
-        for index, start in enumerate(starts)
+        pytest.param(case, marks=() if case == light or case[0] in ("0.2.0", "0.3.0") else pytest.mark.full)
+        for case in itertools.product(releases, starts)
     ]
 
 

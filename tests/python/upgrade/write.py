@@ -17,7 +17,7 @@ from conftest import eventually
 from fuse.mount import Mount, why_unavailable
 from s3.gateway import MIB, Upload, read
 from stores.s3 import Bucket, Server
-from upgrade import archive, mount_records, teams_part
+from upgrade import archive, mount_records, store_mount, teams_part, zones_part
 from upgrade.archive import BACKUP, CENTURY, FIRST_PART, KINDS, PARTS, STORES, USER, Json
 from upgrade.secured_group import ACTIVE_WORKER, MovableGroup
 from upgrade.secured_part import SecuredPart
@@ -247,6 +247,16 @@ def write_teams(binary: str, kind: str, settings: Settings, bucket: Bucket, targ
         archive.pack(directory, expected, target)
 
 
+def write_zones(binary: str, kind: str, settings: Settings, bucket: Bucket, target: Path) -> None:
+    with tempfile.TemporaryDirectory(prefix="goosefs-fixture-", dir="/tmp") as name:
+        directory = Path(name)
+        with zones_part.group(binary, directory, archive.metastore(kind) | settings, bucket.server.port) as group:
+            zones_part.format_from_backup(group)
+            zones_part.start(group)
+            expected = write_parts(directory, group.run, lambda part: zones_part.ZonesPart(group, part, bucket).write())
+        archive.pack(directory, expected, target)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("release", help="the name of the fixtures' directory, such as 0.3.0")
@@ -265,6 +275,10 @@ def main() -> None:
             write_secured(kind, Bucket(store), archive.path(arguments.release, kind, "secured"))
         for kind in archive.TEAMS_KINDS:
             write_teams(arguments.binary, kind, {}, Bucket(store), archive.path(arguments.release, kind, "teams"))
+        for kind in archive.ZONES_KINDS:
+            write_zones(arguments.binary, kind, {}, Bucket(store), archive.path(arguments.release, kind, "zones"))
+        for kind in archive.MOUNT_KINDS:
+            store_mount.write(arguments.binary, kind, Bucket(store), archive.path(arguments.release, kind, "mount"))
     mount_records.write(arguments.binary, archive.FIXTURES / arguments.release / "mount-records.bin")
 
 
