@@ -325,11 +325,6 @@ prepare() {
   mkdir -p "$cache"
   case $1 in
     wheel) BUILD_PROFILE=dev nice ./x wheel ;;
-    bench-tool)
-      # shellcheck disable=SC2086 # word splitting is intended
-      ./x cargo build $test_features --bin bench --locked </dev/null >&2
-      realpath "$CARGO_TARGET_DIR/debug/bench"
-      ;;
     static-rocksdb)
       prepare_machine build
       prepare_rocksdb static
@@ -347,7 +342,7 @@ prepare() {
       exec nice "$CARGO_TARGET_DIR/debug/xtask" prepare "$@" </dev/null
       ;;
     *)
-      prepare_tool "$1" "bench-tool, wheel," \
+      prepare_tool "$1" "wheel," \
         "static-rocksdb, static-binary, previous-release, fourth-release, third-release, second-release or first-release"
       ;;
   esac

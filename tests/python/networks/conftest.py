@@ -1,7 +1,6 @@
 """Fixtures: `start_remote` puts a port behind a named network, and `mount_bucket` runs `goosefs mount` through it."""
 
 import contextlib
-import os
 import subprocess
 
 import pytest
@@ -11,7 +10,6 @@ from full_cache.conftest import *  # noqa: F403
 from fuse.account import Account
 from fuse.mount import why_unavailable
 from package.staging import stage
-from prerequisites import prepare
 
 stage()
 
@@ -20,8 +18,6 @@ stage()
 def prerequisites(minio_server):
     if reason := why_unavailable():
         pytest.skip(reason)
-    if not os.environ.get("GOOSEFS_BENCH_TOOL"):
-        os.environ["GOOSEFS_BENCH_TOOL"] = prepare("bench-tool")
 
 
 @pytest.fixture

@@ -134,7 +134,7 @@ def third_binary():
     return prepare("third-release")
 
 
-@pytest.fixture(scope="session", params=["third-release", "previous-release"])
+@pytest.fixture(scope="session", params=["third-release", "fourth-release", "previous-release"])
 def recent_binary(request):
     """The binary of each release to which a cluster can be rolled back."""
     return prepare(request.param)
