@@ -35,8 +35,7 @@ def tags(s3, **at):
 
 
 def test_every_release_has_every_archive():
-    assert {"0.2.0", "0.3.0", "0.4.0"} <= set(archive.releases())
-    assert "0.5.0" in archive.releases("mount")
+    assert {"0.2.0", "0.3.0", "0.4.0", "0.5.0"} <= set(archive.releases())
     assert set(archive.releases("secured")) == set(archive.releases()) - {"0.2.0"}
     assert set(archive.releases("teams")) == set(archive.releases()) - {"0.2.0", "0.3.0"}
     for family in ["zones", "mount"]:
