@@ -42,9 +42,7 @@ def assert_all_succeed(deployment, link_seconds):
 
 
 # The link needs 25 s, or 143 s, which is more than the default deadline of any request.
-@pytest.mark.parametrize(
-    "settings, size", [(SHORT_TIMEOUTS, 3 * MIB), full({}, 17 * MIB)], ids=["short", "default"]
-)
+@pytest.mark.parametrize("settings, size", [(SHORT_TIMEOUTS, 3 * MIB), full({}, 17 * MIB)], ids=["short", "default"])
 def test_a_slow_transfer_succeeds_alone(deploy, settings, size):
     deployment = deploy(settings)
     start_alone(deployment, ACCESS_PATHS, size)
