@@ -33,6 +33,8 @@ pub mod recheck;
 #[doc(hidden)]
 pub mod resumable;
 mod status;
+#[doc(hidden)]
+pub mod store_map;
 mod transport;
 mod units;
 mod write;

@@ -7,7 +7,7 @@ import pytest
 from engines.driver import LIBRARIES, Driver
 from engines.manual import documented
 from spark.conftest import *  # noqa: F403
-from spark.connectors import ACCELERATION, connector_settings
+from spark.connectors import ACCELERATION, connector_settings, same_store
 from spark.gateway import counting
 
 
@@ -28,12 +28,12 @@ def driver(version, tmp_path_factory):
 
 
 @pytest.fixture
-def start_spark(driver, servers, mount, direct):
+def start_spark(driver, servers, mount, direct, uri):
     """Starts an application with the manual's lines for Spark and the given settings. Use it in a `with` statement."""
     mount("lake")
     # Do not fall back because the machine is busy.
     timing = {f"{ACCELERATION}.timeout": "30s", f"{ACCELERATION}.read.timeout": "30s"}
-    hadoop = connector_settings("s3a", direct.server_port) | timing
+    hadoop = connector_settings("s3a", direct.server_port) | same_store(uri, "/lake") | timing
     base = {f"spark.hadoop.{key}": value for key, value in hadoop.items()}
     base |= documented("Spark", {"master1:9200": servers.address})
     logged = len(driver.log())

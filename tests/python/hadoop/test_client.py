@@ -10,7 +10,7 @@ from hadoop import junit
 
 QUICK_CONTRACTS = ["Create", "Append", "Open", "Rename", "Delete", "Unbuffer"]
 OTHER_CONTRACTS = ["Seek", "Mkdir", "GetFileStatus", "SetTimes", "VectoredRead", "ContentSummary"]
-OWN_TESTS = ["FileSystemTest", "OpenFilesTest", "NamespacesTest", "SafetyTest", "MountTableTest", "OfsTest", "AclTest"]
+OWN_TESTS = ["FileSystemTest", "OpenFilesTest", "NamespacesTest", "SafetyTest", "PathSetTest", "OfsTest", "AclTest"]
 
 
 def suites(contracts):

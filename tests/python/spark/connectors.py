@@ -27,6 +27,14 @@ def accelerated(master: str) -> dict[str, str]:
     }
 
 
+def same_store(uri: str, path: str = "/data") -> dict[str, str]:
+    """Returns the setting which says that a job's S3 proxy and the namespace's lead to one store.
+
+    Their COS proxies have one endpoint already.
+    """
+    return {f"{ACCELERATION}.aliases": f"{uri}={path}"} if uri.startswith("s3a:") else {}
+
+
 def connector_settings(scheme: str, port: int) -> dict[str, str]:
     """Returns a job's settings for the store. Read-ahead keeps its defaults."""
     if scheme == "s3a":

@@ -9,7 +9,7 @@ import pytest
 
 from conftest import eventually
 from spark.checks import content, raises, sources, wait_until_cached
-from spark.connectors import ACCELERATION, BARE, MASTERS, connector_settings
+from spark.connectors import ACCELERATION, BARE, MASTERS, connector_settings, same_store
 from spark.gateway import Job, counting, drain
 
 DATA = content(1)
@@ -194,9 +194,9 @@ def test_hadoop_and_the_master_count_the_bytes(job, servers, bucket, scheme):
 
 @pytest.mark.full
 @pytest.mark.parametrize("scheme", ["s3a"])
-def test_an_exclusive_namespace_refuses_direct_uploads_and_bulk_deletes(start_job, mount, bucket):
+def test_an_exclusive_namespace_refuses_direct_uploads_and_bulk_deletes(start_job, mount, uri, bucket):
     mount()
-    job = start_job(EXCLUSIVE)
+    job = start_job(EXCLUSIVE | same_store(uri))
     job.write("one", DATA)
     job.write("two", DATA)
     (setting,) = EXCLUSIVE
@@ -211,9 +211,9 @@ def test_an_exclusive_namespace_refuses_direct_uploads_and_bulk_deletes(start_jo
     assert (bucket.keys(), bucket.open_uploads()) == (["one", "two"], [])
 
 
-def test_an_exclusive_namespace_serves_metadata_and_writes(start_job, mount, bucket, direct, behind):
+def test_an_exclusive_namespace_serves_metadata_and_writes(start_job, mount, uri, bucket, direct, behind):
     mount()
-    job = start_job(EXCLUSIVE)
+    job = start_job(EXCLUSIVE | same_store(uri))
     direct.clear()
     job.write("staging/file", content(2))
     job.write("staging/file", DATA)
@@ -229,10 +229,10 @@ def test_an_exclusive_namespace_serves_metadata_and_writes(start_job, mount, buc
     assert direct.requests() == behind.requests("GetObject") == []
 
 
-def test_an_exclusive_namespace_has_its_own_trash_and_can_be_emptied(start_job, mount, bucket):
+def test_an_exclusive_namespace_has_its_own_trash_and_can_be_emptied(start_job, mount, uri, bucket):
     bucket.put_many({"sales/file": DATA, "sales/kept": DATA, "other": DATA})
     mount(prefix="sales")
-    job = start_job(EXCLUSIVE | {"fs.trash.interval": 1440})
+    job = start_job(EXCLUSIVE | same_store(f"{uri}/sales") | {"fs.trash.interval": 1440})
     trash = job.java.org.apache.hadoop.fs.Trash(job.fs, job.configuration)
     assert trash.moveToTrash(job.path("sales/file"))
     assert sorted(bucket.contents()) == ["other", f"sales/.Trash/{getpass.getuser()}/Current/sales/file", "sales/kept"]
@@ -243,9 +243,10 @@ def test_an_exclusive_namespace_has_its_own_trash_and_can_be_emptied(start_job, 
 
 
 @pytest.mark.full
-def test_in_an_exclusive_namespace_reads_fall_back_and_changes_do_not(start_job, mount, servers, bucket):
+def test_in_an_exclusive_namespace_reads_fall_back_and_changes_do_not(start_job, mount, uri, servers, bucket):
     mount()
-    job = start_job(EXCLUSIVE | {"goosefs.user.network.rpc.timeout": "5s", f"{ACCELERATION}.timeout": "5s"})
+    timeouts = {"goosefs.user.network.rpc.timeout": "5s", f"{ACCELERATION}.timeout": "5s"}
+    job = start_job(EXCLUSIVE | same_store(uri) | timeouts)
     job.write("file", DATA)
     with servers.outage("master-dead"):
         assert job.read("file") == DATA

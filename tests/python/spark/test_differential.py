@@ -7,7 +7,7 @@ from py4j.protocol import Py4JJavaError
 
 from conftest import rounds
 from spark.checks import SHORT_TIMEOUTS, content, wait_until_cached
-from spark.connectors import BARE
+from spark.connectors import BARE, same_store
 from spark.gateway import counting, drain
 from spark.servers import OUTAGES
 from stores.s3 import Bucket
@@ -34,6 +34,11 @@ class Side:
 
     def delete_from_outside(self, key, _):
         self.bucket.delete(key)
+        return self.job.read(key)
+
+    def put_from_outside_and_list(self, key, rng):
+        self.bucket.put(key, random_content(rng))
+        self.fs.listStatus(self.job.path(key))
         return self.job.read(key)
 
     def mkdirs(self, key, _):
@@ -92,32 +97,40 @@ WEIGHTS = {
     Side.read: 4,
     Side.read_ranges: 4,
 }
+# An explicit freshness allows a job to miss another program's change until it lists the file.
+OUTSIDE_CHANGES = (Side.put_from_outside, Side.delete_from_outside)
+TRUSTING_WEIGHTS = {operation: weight for operation, weight in WEIGHTS.items() if operation not in OUTSIDE_CHANGES}
+TRUSTING_WEIGHTS[Side.put_from_outside_and_list] = 4
+FRESHNESSES = {"default": WEIGHTS, "strict": WEIGHTS, "1h": TRUSTING_WEIGHTS, "never": TRUSTING_WEIGHTS}
 
 
 # MinIO cannot hold both "a" and "a/b".
 @pytest.mark.moto
 @pytest.mark.full
 @pytest.mark.parametrize("seed", range(min(rounds(1), SEEDS_MAX)))
-def test_results_exceptions_and_buckets_equal_the_bare_connectors(seed, scheme, servers, mount, start_job, bucket):
-    mount()
+@pytest.mark.parametrize("freshness", FRESHNESSES)
+def test_results_exceptions_and_buckets_equal_the_bare_connectors(
+    freshness, seed, scheme, uri, servers, mount, start_job, bucket
+):
+    mount(flags=["--freshness", freshness])
     other = Bucket(bucket.server)
     bare = Side(start_job(BARE, uri=f"{scheme}://{other.name}"), other)
-    ours = Side(start_job(SHORT_TIMEOUTS), bucket)
-    rng = random.Random(seed)
+    ours = Side(start_job(SHORT_TIMEOUTS | same_store(uri)), bucket)
+    rng = random.Random(f"{freshness} {seed}")
     for outage in rng.sample(OUTAGES, len(OUTAGES)):
         for side in (bare, ours):
             side.bucket.put(f"before-{outage}", b"probe")
         wait_until_cached(ours.job, f"before-{outage}", b"probe")
-        healthy = compare(bare, ours, rng)
+        healthy = compare(bare, ours, FRESHNESSES[freshness], rng)
         assert healthy["cached"] + healthy["fetched"], "the phase did not exercise the cache"
         with servers.outage(outage):
-            compare(bare, ours, rng)
+            compare(bare, ours, FRESHNESSES[freshness], rng)
 
 
-def compare(bare, ours, rng):
+def compare(bare, ours, weights, rng):
     """Runs one phase, and returns our byte counters."""
     with counting(ours.job.java) as counted:
-        for operation in rng.choices(list(WEIGHTS), list(WEIGHTS.values()), k=STEPS_PER_PHASE):
+        for operation in rng.choices(list(weights), list(weights.values()), k=STEPS_PER_PHASE):
             existing = [key.rstrip("/") for key in bare.bucket.keys()]
             key = rng.choice(existing) if existing and rng.random() < 0.7 else random_key(rng)
             arguments = rng.random()

@@ -8,7 +8,7 @@ from py4j import java_gateway, protocol
 from pyarrow import orc, parquet
 
 from spark.checks import SHORT_TIMEOUTS, in_bucket, listed
-from spark.connectors import ACCELERATION
+from spark.connectors import ACCELERATION, same_store
 from spark.gateway import QUICK_START, counting
 from spark.session import configure, spark_session
 
@@ -46,9 +46,10 @@ def root(route, uri, servers):
 @pytest.fixture
 def spark(session, route, root, settings, mount):
     mount()
-    configure(
-        session, settings | {f"{ACCELERATION}.exclusive.namespaces": "data" if route == "exclusive" else ""}, root
-    )
+    exclusive = {f"{ACCELERATION}.exclusive.namespaces": "", f"{ACCELERATION}.aliases": ""}
+    if route == "exclusive":
+        exclusive |= {f"{ACCELERATION}.exclusive.namespaces": "data"} | same_store(root)
+    configure(session, settings | exclusive, root)
     yield session
     session._jvm.org.apache.hadoop.fs.FileSystem.closeAll()
     # Each new session converts the exceptions of every gateway in the process, which fails for the other tests' JVMs.

@@ -2,6 +2,7 @@
 
 import pytest
 
+from spark.connectors import same_store
 from spark.gateway import QUICK_START, counting
 from spark.session import spark_session
 from spark.small_files import ROWS_PER_FILE, small_file, small_files
@@ -13,6 +14,7 @@ FILES = 200
 
 def test_a_warm_query_over_small_files_costs_only_its_listing(mount, settings, uri, bucket, direct, behind, tmp_path):
     mount(flags=["--freshness", "1h"])
+    settings |= same_store(uri)
     files = small_files("table", FILES)
     bucket.put_many(files)
     total = ROWS_PER_FILE * sum(range(FILES))

@@ -9,7 +9,7 @@ import pytest
 
 from conftest import eventually
 from spark.checks import SHORT_TIMEOUTS, content, raises, sources, wait_until_cached
-from spark.connectors import BARE
+from spark.connectors import BARE, same_store
 from spark.gateway import drain
 
 OLD, NEW = content(1), content(2)
@@ -19,6 +19,11 @@ KEY = "table/file"
 @pytest.fixture
 def freshness():
     return "1h"
+
+
+@pytest.fixture
+def settings(settings, uri):
+    return settings | same_store(uri)
 
 
 @pytest.fixture

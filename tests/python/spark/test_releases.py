@@ -5,7 +5,7 @@ import contextlib
 import pytest
 
 from spark.checks import content, listed, sources, wait_until_cached
-from spark.connectors import ACCELERATION, BARE
+from spark.connectors import ACCELERATION, BARE, same_store
 from spark.gateway import Jvm, drain
 
 pytestmark = pytest.mark.full
@@ -20,6 +20,11 @@ def jvm(hadoop, tmp_path):
     with contextlib.closing(Jvm(tmp_path, ["s3a-sdk1", "cosn"], hadoop=hadoop)) as jvm:
         yield jvm
         print(jvm.log()[-4000:])
+
+
+@pytest.fixture
+def settings(settings, uri):
+    return settings | same_store(uri)
 
 
 def check_reflection_and_usual_calls(job):

@@ -6,7 +6,7 @@
 use crate::error::{Exception, Result};
 use crate::message::{Request, Response};
 use crate::reader::Reader;
-use crate::recheck::{freshness_policies, if_present};
+use crate::recheck::if_present;
 use crate::runtime::{self, Pending};
 use crate::{files, handles, known};
 use client::files::List;
@@ -16,7 +16,7 @@ use futures::future::join_all;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
-use types::{Fingerprint, FreshnessPolicy, GfsPath, LoadMetadata, PersistenceState};
+use types::{Fingerprint, GfsPath, LoadMetadata, PersistenceState};
 
 const RECENT: Freshness = Freshness { load: LoadMetadata::Once, sync_interval: Some(Duration::from_secs(10)) };
 /// How long [`locate`] waits for the master to load metadata from the store.
@@ -34,15 +34,6 @@ pub async fn namespaces(fs: &FileSystem, response: &mut Response) -> Result<()> 
     Ok(())
 }
 
-/// Writes the paths of the namespaces whose freshness lets the master give the status of known files.
-pub async fn trusted_namespaces(fs: &FileSystem, response: &mut Response) -> Result<()> {
-    let policies = freshness_policies(fs).await?;
-    let is_trusted = |policy| matches!(policy, FreshnessPolicy::WithinMs(_) | FreshnessPolicy::Never);
-    let paths: Vec<_> = policies.into_iter().filter(|(_, policy)| is_trusted(*policy)).map(|(path, _)| path).collect();
-    response.texts(&paths);
-    Ok(())
-}
-
 /// Starts looking up a file, so that the master's request to the store overlaps with the connector's.
 pub fn look_up(fs: &FileSystem, request: &mut Request) -> Result<()> {
     let (fs, handle, path) = (fs.clone(), handles::get(request.signed())?, request.path()?);
@@ -57,8 +48,9 @@ pub fn look_up(fs: &FileSystem, request: &mut Request) -> Result<()> {
     Ok(())
 }
 
-/// Opens the version that the connector saw. Refreshes the path once if the master knows another one.
-pub async fn open_version(fs: &FileSystem, request: &mut Request) -> Result<()> {
+/// Opens the version that the connector saw. Refreshes the path once if the master knows another one. Writes the
+/// file's modification time.
+pub async fn open_version(fs: &FileSystem, request: &mut Request, response: &mut Response) -> Result<()> {
     let (handle, lookup) = (handles::get(request.signed())?, handles::get(request.signed())?);
     let (tag, length) = (request.text(), request.number::<u64>());
     let matches = |status: &FileStatus| status.length == length && version_tag(status).as_ref() == Some(&tag);
@@ -74,6 +66,7 @@ pub async fn open_version(fs: &FileSystem, request: &mut Request) -> Result<()> 
         let (path, found) = (&status.path, &status.fingerprint);
         return Err(Exception::stale(format!("{path} has version {found:?} in GooseFS, but {tag:?} in the store")));
     }
+    response.number(status.modified.0);
     handle.fill(Reader::new(fs, fs.open_pinned(status)?));
     Ok(())
 }
@@ -123,7 +116,7 @@ async fn load_page(fs: &FileSystem, directory: &GfsPath, after: Option<String>) 
 }
 
 /// Ends `call` early if no master accepts a connection. Otherwise the client would keep retrying until the timeout.
-async fn fail_if_masters_down<T>(fs: &FileSystem, call: impl Future<Output = T>) -> Result<T> {
+pub async fn fail_if_masters_down<T>(fs: &FileSystem, call: impl Future<Output = T>) -> Result<T> {
     let all_refused = async {
         sleep(SLOW_CALL).await;
         let attempts = join_all(fs.masters().await.ok()?.into_iter().map(TcpStream::connect)).await;

@@ -7,7 +7,7 @@ use crate::reader::Reader;
 use crate::recheck::{Needs, recheck, recheck_tree};
 use crate::refresh::Refresh;
 use crate::writer::Writer;
-use crate::{acceleration, acls, files, known, login, runtime, session, writer};
+use crate::{acceleration, acls, files, known, login, routes, runtime, session, writer};
 use jni::errors::ThrowRuntimeExAndDefault;
 use jni::objects::{JByteArray, JByteBuffer, JClass, JObject};
 use jni::strings::JNIString;
@@ -58,6 +58,9 @@ extern "system" fn Java_com_qcloud_cos_goosefs_hadoop_Native_call<'local>(
     guarded(env, |env| {
         let mut request = Request(env.convert_byte_array(&request)?.into());
         let (operation, handle) = (request.text(), handles::get(handle)?);
+        if let Some(response) = handle.object().and_then(|session| routes::query(session, &operation, &mut request)) {
+            return Ok(env.byte_array_from_slice(&response.0)?);
+        }
         let target = handle.clone();
         let task = runtime::spawn(move || dispatch(target, operation, request));
         let response = wait(env, &class, &handle, timeout_ms, task)?;
@@ -137,9 +140,9 @@ async fn dispatch(handle: Arc<Handle>, operation: String, mut request: Request) 
         "cancelToken" => login::cancel_token(fs(), input).await?,
 
         "namespaces" => acceleration::namespaces(fs(), output).await?,
-        "trustedNamespaces" => acceleration::trusted_namespaces(fs(), output).await?,
+        "loadRoutes" => routes::load(handle.expect(), input, output).await?,
         "lookUp" => acceleration::look_up(fs(), input)?,
-        "openVersion" => acceleration::open_version(fs(), input).await?,
+        "openVersion" => acceleration::open_version(fs(), input, output).await?,
         "locateObject" => acceleration::locate(fs(), input, output).await?,
         "knownFile" => known::file(Refresh::new(fs(), input), input, output).await?,
         "compareListing" => known::compare_listing(Refresh::new(fs(), input), input).await?,

@@ -15,6 +15,7 @@ mod message;
 mod reader;
 mod recheck;
 mod refresh;
+mod routes;
 mod runtime;
 mod session;
 mod writer;

@@ -5,16 +5,7 @@ pub use client::recheck::{Needs, recheck};
 use crate::error::Result;
 use client::files::{FileError, List};
 use client::{FileSystem, Freshness};
-use std::collections::BTreeMap;
-use types::{ErrorKind, FreshnessPolicy, GfsPath};
-
-/// Returns the freshness policy of each namespace, by path. A master of an earlier release has none.
-pub async fn freshness_policies(fs: &FileSystem) -> Result<BTreeMap<String, FreshnessPolicy>> {
-    match fs.freshness_policies().await {
-        Err(error) if error.kind() == ErrorKind::Unimplemented => Ok(BTreeMap::new()),
-        policies => Ok(policies?),
-    }
-}
+use types::GfsPath;
 
 /// Brings the master's knowledge of `root`, and of everything below it, up to date.
 pub async fn recheck_tree(fs: &FileSystem, root: GfsPath) -> Result<()> {

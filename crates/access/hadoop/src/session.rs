@@ -5,6 +5,7 @@ use crate::message::{Request, Response};
 use crate::{handles, login, writer};
 use client::guard::Guard;
 use client::resumable::WriterConfig;
+use client::store_map::StoreMap;
 use client::{FileSystem, Security};
 use kerberos::BlockingProver;
 use rpc::security::Role;
@@ -17,6 +18,7 @@ use tokio::sync::OnceCell;
 pub struct Session {
     pub guard: Arc<Guard>,
     pub writers: WriterConfig,
+    pub stores: StoreMap,
     fs: FileSystem,
     /// Replaces `fs` while TLS is on, if the credential may belong to another user than the session.
     impersonating: Option<FileSystem>,
@@ -61,7 +63,16 @@ impl Session {
         fs.trust_addresses();
         impersonating.iter().for_each(FileSystem::trust_addresses);
         let writers = writer::config(&settings, temporary_directory)?;
-        Ok(Session { guard: Arc::default(), writers, fs, impersonating, prover, prepared: OnceCell::new(), inputs })
+        Ok(Session {
+            guard: Arc::default(),
+            writers,
+            stores: StoreMap::default(),
+            fs,
+            impersonating,
+            prover,
+            prepared: OnceCell::new(),
+            inputs,
+        })
     }
 
     pub fn fs(&self) -> &FileSystem {

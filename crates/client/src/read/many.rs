@@ -63,9 +63,15 @@ impl FileSystem {
     /// Looks up `paths` with one request. The caller must look up any that are missing from the result individually.
     #[doc(hidden)]
     pub async fn statuses(&self, paths: &[GfsPath]) -> Result<HashMap<GfsPath, FileStatus>> {
+        self.statuses_with(paths, Freshness::configured(self.config())).await
+    }
+
+    /// Like [`FileSystem::statuses`], with explicit freshness.
+    #[doc(hidden)]
+    pub async fn statuses_with(&self, paths: &[GfsPath], freshness: Freshness) -> Result<HashMap<GfsPath, FileStatus>> {
         let request = GetStatusBatchPRequest {
             paths: paths.iter().map(ToString::to_string).collect(),
-            options: Some(Freshness::configured(self.config()).open_options()),
+            options: Some(freshness.open_options()),
             request_id: None,
         };
         let subject = format!("{} files", paths.len());

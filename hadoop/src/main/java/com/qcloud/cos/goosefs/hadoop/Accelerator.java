@@ -60,6 +60,7 @@ final class Accelerator {
   private List<Trait> traits;
   private Session session;
   private Monitor monitor;
+  private MountTable mounts;
   private Operations operations;
   private Refresher refresher;
   private KnownFiles known;
@@ -82,8 +83,8 @@ final class Accelerator {
     };
   }
 
-  /** Starts without waiting for the cluster. */
-  void start(Configuration conf, Trait... connectorTraits) throws IOException {
+  /** Starts without waiting for the cluster. {@code endpoint} is the connector's, or null if it is unknown. */
+  void start(Configuration conf, String endpoint, Trait... connectorTraits) throws IOException {
     try {
       session = Session.acquire(this, conf, null);
     } catch (IOException e) {
@@ -98,7 +99,8 @@ final class Accelerator {
     monitor = session.monitor();
     operations = new Operations(session, true);
     refresher = new Refresher(session);
-    known = new KnownFiles(session, this::qualify);
+    mounts = new MountTable(session, endpoint);
+    known = new KnownFiles(session, mounts, this::qualify);
     started.set(true);
   }
 
@@ -130,16 +132,16 @@ final class Accelerator {
     if (!isEnabled() || given != null && (!given.isFile() || !given.getPath().getName().equals(path.getName()))) {
       return store.call();
     }
-    String mapped = mapForOpen(path);
-    if (mapped == null ? monitor.mounts() != null : Refresher.isScratch(mapped) && !isExclusive(mapped)) {
+    Route route = routeForOpen(path);
+    if (route == null ? mounts.isLoaded() : Refresher.isScratch(route.path) && !isExclusive(route)) {
       return store.call();
     }
-    CacheSource cache = mapped == null || isExclusive(mapped) ? null : openKnown(path, given);
+    CacheSource cache = route == null || isExclusive(route) ? null : openKnown(path, given);
     Runnable onOutdated = cache == null ? null : () -> known.outdated(qualify(path));
-    if (cache == null && mapped != null && monitor.isAvailable()) {
-      cache = isExclusive(mapped)
-          ? query(path, () -> operations.open(mapped, statistics.get()), () -> null)
-          : openCurrentVersion(path, mapped, given, store);
+    if (cache == null && route != null && monitor.isAvailable()) {
+      cache = isExclusive(route)
+          ? query(path, () -> operations.open(route.path, statistics.get()), () -> null)
+          : openCurrentVersion(path, route, given, store);
     }
     if (cache == null) {
       return FallbackInputStream.wrap(store.call(), session);
@@ -210,12 +212,12 @@ final class Accelerator {
   /** Keeps the trash of an exclusive namespace inside it, because a rename cannot leave it. */
   Path trashRoot(Path path, Path usual) {
     try {
-      String mapped = mapExclusive(path);
-      if (mapped == null || sameNamespace(mapped, map(usual))) {
+      Route route = route(path);
+      if (route == null || !isExclusive(route) || sameNamespace(route, usual)) {
         return usual;
       }
       Path root = qualify(path);
-      while (!root.isRoot() && sameNamespace(mapped, map(root.getParent()))) {
+      while (!root.isRoot() && sameNamespace(route, root.getParent())) {
         root = root.getParent();
       }
       return new Path(new Path(root, TrashRoots.NAME), connector.getHomeDirectory().getName());
@@ -228,11 +230,8 @@ final class Accelerator {
   Collection<FileStatus> trashRoots(boolean allUsers, Collection<FileStatus> usual) {
     List<FileStatus> roots = new ArrayList<>(usual);
     try {
-      MountTable mounts = hasExclusiveNamespaces() ? monitor.mounts() : null;
-      if (mounts != null) {
-        for (Path root : mounts.rootsIn(qualify(new Path("/")), session.settings().exclusiveNamespaces)) {
-          TrashRoots.collect(connector, new Path(root, TrashRoots.NAME), allUsers, roots);
-        }
+      for (Path root : exclusiveRootsIn(new Path("/"))) {
+        TrashRoots.collect(connector, new Path(root, TrashRoots.NAME), allUsers, roots);
       }
     } catch (IOException e) {
       Log.LOG.warn("Cannot find the trash of all namespaces", e);
@@ -393,12 +392,12 @@ final class Accelerator {
   }
 
   /** Returns null if the cache cannot serve the version that the connector has reported, or reports now. */
-  private CacheSource openCurrentVersion(Path path, String mapped, FileStatus given, IoCall<FSDataInputStream> store)
+  private CacheSource openCurrentVersion(Path path, Route route, FileStatus given, IoCall<FSDataInputStream> store)
       throws IOException {
     Version expected = given == null ? null : Version.of(given);
     boolean usesGiven = expected != null && expected.hasEtag() && !KnownFiles.wasChanged(qualify(path));
     try (Handle lookup = new Handle()) {
-      if (attempt(session.request("lookUp").add(lookup.id).add(mapped)::call) == null) {
+      if (attempt(session.request("lookUp").add(lookup.id).add(route.path)::call) == null) {
         return null;
       }
       FileStatus status = usesGiven ? given : versionStatus.of(path);
@@ -406,19 +405,27 @@ final class Accelerator {
         return null;
       }
       Version version = Version.of(status);
+      // A length and a time do not identify an object in another store.
+      if (!version.hasEtag() && route.isEndpointDifferent) {
+        return null;
+      }
       // Files without an ETag are in a POSIX file system, where the status needs no read permission.
       if (!version.hasEtag() || traits.contains(Trait.AUTHORIZES_AT_OPEN)) {
         store.call().close();
       }
-      return attempt(() -> openVersion(lookup, version));
+      return attempt(() -> openVersion(lookup, route, status));
     }
   }
 
-  private CacheSource openVersion(Handle lookup, Version version) throws IOException {
+  private CacheSource openVersion(Handle lookup, Route route, FileStatus status) throws IOException {
+    Version version = Version.of(status);
     Settings settings = session.settings();
     Handle reader = new Handle();
     Request request = session.request("openVersion").add(reader.id).add(lookup.id).add(version.tag).add(version.length);
-    reader.fill(() -> request.call(settings.timeoutMs));
+    long modifiedMs = reader.fill(() -> request.call(settings.timeoutMs)).number();
+    if (route.isEndpointUnknown && modifiedMs / 1000 == status.getModificationTime() / 1000) {
+      mounts.confirmStore(route);
+    }
     return new CacheSource(session, reader, version, settings.readTimeoutMs, statistics.get());
   }
 
@@ -494,12 +501,31 @@ final class Accelerator {
     return isEnabled() && !session.settings().exclusiveNamespaces.isEmpty();
   }
 
-  private boolean isExclusive(String mapped) throws IOException {
-    return session.settings().exclusiveNamespaces.contains(monitor.mounts().namespaceOf(mapped));
+  /** At another endpoint, a change through GooseFS might reach another store than the job has named. */
+  private boolean isExclusive(Route route) {
+    boolean isListed = session.settings().exclusiveNamespaces.contains(route.namespace);
+    if (isListed && route.isEndpointDifferent) {
+      Log.warnOnce("The namespace " + route.namespace + " is not treated as exclusive, because " + connector.getUri()
+          + " has another endpoint. If both are one store, map its URI in " + Settings.PREFIX + "aliases");
+    }
+    return isListed && !route.isEndpointDifferent;
   }
 
-  private boolean sameNamespace(String mapped, String other) throws IOException {
-    return other != null && monitor.mounts().namespaceOf(mapped).equals(monitor.mounts().namespaceOf(other));
+  private List<Path> exclusiveRootsIn(Path path) throws IOException {
+    List<Path> roots = new ArrayList<>();
+    if (hasExclusiveNamespaces()) {
+      mounts.rootsIn(qualify(path)).forEach((root, route) -> {
+        if (isExclusive(route)) {
+          roots.add(root);
+        }
+      });
+    }
+    return roots;
+  }
+
+  private boolean sameNamespace(Route route, Path path) throws IOException {
+    Route other = route(path);
+    return other != null && other.namespace.equals(route.namespace);
   }
 
   /** Qualifies a path as the connectors do: they use their own bucket, whatever the path's authority is. */
@@ -508,13 +534,18 @@ final class Accelerator {
         .makeQualified(connector.getUri(), connector.getWorkingDirectory());
   }
 
-  /** Returns the GooseFS path, or null if the path is not accelerated. */
-  private String map(Path path) throws IOException {
-    MountTable mounts = isEnabled() ? monitor.mounts() : null;
-    return mounts == null ? null : mounts.resolve(qualify(path));
+  /** Returns null if the path is not accelerated. */
+  private Route route(Path path) throws IOException {
+    return isEnabled() ? mounts.resolve(qualify(path)) : null;
   }
 
-  private String mapForOpen(Path path) throws IOException {
+  /** Returns the GooseFS path, or null if the path is not accelerated. */
+  private String map(Path path) throws IOException {
+    Route route = route(path);
+    return route == null ? null : route.path;
+  }
+
+  private Route routeForOpen(Path path) throws IOException {
     if (session.settings().rejectsUnmapped && map(path) == null) {
       monitor.reload();
       if (monitor.isAvailable() && map(path) == null) {
@@ -522,12 +553,12 @@ final class Accelerator {
             + Settings.PREFIX + "scope to GFS_UFS");
       }
     }
-    return map(path);
+    return route(path);
   }
 
   private String mapExclusive(Path path) throws IOException {
-    String mapped = hasExclusiveNamespaces() ? map(path) : null;
-    return mapped != null && isExclusive(mapped) ? mapped : null;
+    Route route = hasExclusiveNamespaces() ? route(path) : null;
+    return route != null && isExclusive(route) ? route.path : null;
   }
 
   private String mapForChange(Path path) throws IOException {
@@ -549,8 +580,7 @@ final class Accelerator {
   /** Like mapForChange, and refuses a directory above an exclusive namespace, which only the store could change. */
   private String mapTreeForChange(Path path) throws IOException {
     String mapped = mapForChange(path);
-    if (mapped == null && hasExclusiveNamespaces()
-        && monitor.mounts().hasBelow(qualify(path), session.settings().exclusiveNamespaces)) {
+    if (mapped == null && !exclusiveRootsIn(path).isEmpty()) {
       throw new IOException("cannot move or delete " + path + ": it contains an exclusive GooseFS namespace;"
           + " delete the namespace first");
     }
@@ -558,8 +588,7 @@ final class Accelerator {
   }
 
   private boolean knowsExclusiveNamespaces() throws IOException {
-    MountTable mounts = monitor.mounts();
-    return mounts != null && session.settings().exclusiveNamespaces.stream()
-        .allMatch(name -> mounts.namespaceOf("/" + name).equals(name));
+    List<String> namespaces = monitor.namespaces();
+    return namespaces != null && namespaces.containsAll(session.settings().exclusiveNamespaces);
   }
 }

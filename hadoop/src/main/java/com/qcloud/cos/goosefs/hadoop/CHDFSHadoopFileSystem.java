@@ -31,7 +31,7 @@ public class CHDFSHadoopFileSystem extends CHDFSHadoopFileSystemAdapter {
   @Override
   public void initialize(URI uri, Configuration conf) throws IOException {
     super.initialize(uri, conf);
-    accelerator.start(conf, Accelerator.Trait.AUTHORIZES_AT_OPEN);
+    accelerator.start(conf, null, Accelerator.Trait.AUTHORIZES_AT_OPEN);
   }
 
   @Override

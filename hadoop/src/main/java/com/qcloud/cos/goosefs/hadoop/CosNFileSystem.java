@@ -48,9 +48,9 @@ public class CosNFileSystem extends CosFileSystem {
         || "SSE-C".equals(getConf().getTrimmed("fs.cosn.server-side-encryption.algorithm"))) {
       Log.warnOnce("GooseFS does not accelerate " + getUri() + ", because the client holds its encryption key.");
     } else if (mayUseRanger()) {
-      accelerator.start(conf, Accelerator.Trait.AUTHORIZES_AT_OPEN);
+      accelerator.start(conf, endpoint(), Accelerator.Trait.AUTHORIZES_AT_OPEN);
     } else {
-      accelerator.start(conf);
+      accelerator.start(conf, endpoint());
     }
   }
 
@@ -169,6 +169,12 @@ public class CosNFileSystem extends CosFileSystem {
     } finally {
       accelerator.close();
     }
+  }
+
+  private String endpoint() {
+    String legacy = getConf().getTrimmed("fs.cosn.userinfo.endpoint_suffix", "");
+    String suffix = getConf().getTrimmed("fs.cosn.bucket.endpoint_suffix", legacy);
+    return suffix.isEmpty() ? "cos.myqcloud.com" : suffix;
   }
 
   private FileStatus statusOf(Path path, Entry entry, Version version) {

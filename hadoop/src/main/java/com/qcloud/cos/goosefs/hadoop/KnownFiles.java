@@ -15,8 +15,7 @@ import org.apache.hadoop.fs.Path;
 import org.apache.hadoop.security.AccessControlException;
 
 /**
- * Gets the status of files from the master, in namespaces with an explicit freshness. Such namespaces are called
- * trusted.
+ * Gets the status of files from the master, in namespaces with an explicit freshness on the connector's own store.
  *
  * <p>The master is not asked about a path for which this JVM has better knowledge. Paths are qualified store paths.
  */
@@ -36,11 +35,13 @@ final class KnownFiles {
 
   private final Session session;
   private final Monitor monitor;
+  private final MountTable mounts;
   private final UnaryOperator<Path> qualify;
 
-  KnownFiles(Session session, UnaryOperator<Path> qualify) {
+  KnownFiles(Session session, MountTable mounts, UnaryOperator<Path> qualify) {
     this.session = session;
     this.monitor = session.monitor();
+    this.mounts = mounts;
     this.qualify = qualify;
   }
 
@@ -105,7 +106,7 @@ final class KnownFiles {
 
   /** Returns null if the connector must be asked. */
   CacheSource open(Path path, Statistics statistics) throws IOException {
-    if (!mayAsk(path)) {
+    if (mapTrusted(path) == null) {
       return null;
     }
     Handle reader = new Handle();
@@ -123,47 +124,51 @@ final class KnownFiles {
     try {
       // No known version matches this status.
       listed(null, Collections.singletonList(new FileStatus(Long.MAX_VALUE, false, 0, 0, 0, path)));
-    } catch (InterruptedIOException e) {
+    } catch (IOException e) {
       UNCONFIRMED.add(path);
     }
   }
 
-  /** Returns whether a listing of this path may show files of a trusted namespace. */
-  boolean mayList(Path path) throws InterruptedIOException {
-    MountTable mounts = monitor.mounts();
-    return mounts == null || mounts.isTrusted(mounts.resolve(path)) || mounts.hasTrustedBelow(path);
+  /** Returns whether a listing of this path may show files of a namespace with an explicit freshness. */
+  boolean mayList(Path path) throws IOException {
+    Route route = mounts.resolve(path);
+    return !mounts.isLoaded() || route != null && route.hasExplicitFreshness
+        || mounts.rootsIn(path).values().stream().anyMatch(root -> root.hasExplicitFreshness);
   }
 
   /**
    * Makes the master refresh the files that a connector's listing contradicts, for the sake of other JVMs too.
    * {@code complete} is the directory if these are all its entries, and otherwise null.
    */
-  void listed(Path complete, List<? extends FileStatus> entries) throws InterruptedIOException {
-    MountTable mounts = monitor.mounts();
-    String directory = complete == null ? null : mapTrusted(mounts, complete);
+  void listed(Path complete, List<? extends FileStatus> entries) throws IOException {
+    boolean isLoaded = mounts.isLoaded();
+    String directory = complete == null ? null : mapCompared(complete);
     Request request = session.timedRequest("compareListing").add(directory);
     List<Path> files = new ArrayList<>();
     for (FileStatus entry : entries) {
       Path path = qualify.apply(entry.getPath());
-      String mapped = mapTrusted(mounts, path);
-      if (entry.isFile() && (mapped != null || mounts == null)) {
+      String mapped = mapCompared(path);
+      if (entry.isFile() && (mapped != null || !isLoaded)) {
         request.add(mapped).add(Version.of(entry).tag).add(entry.getLen()).add(entry.getModificationTime());
         files.add(path);
       }
     }
     if (directory != null || !files.isEmpty()) {
-      files.forEach(mounts != null && send(request) ? UNCONFIRMED::remove : UNCONFIRMED::add);
+      files.forEach(isLoaded && send(request) ? UNCONFIRMED::remove : UNCONFIRMED::add);
     }
   }
 
-  private boolean mayAsk(Path path) throws InterruptedIOException {
-    return !ConnectorCalls.isInside() && mapTrusted(monitor.mounts(), path) != null && monitor.isAvailable()
+  /** Returns the GooseFS path, or null if the master must not be asked. */
+  private String mapTrusted(Path path) throws IOException {
+    Route route = ConnectorCalls.isInside() ? null : mounts.resolve(path);
+    boolean mayAsk = route != null && route.isTrusted && !Refresher.isScratch(route.path) && monitor.isAvailable()
         && !CHANGED.covers(path) && !UNCONFIRMED.covers(path);
+    return mayAsk ? route.path : null;
   }
 
   /** Returns null unless the master has the file. Opens it in the handle {@code reader}, unless that is -1. */
   private Response lookUp(Path path, long reader) throws IOException {
-    String mapped = mayAsk(path) ? monitor.mounts().resolve(path) : null;
+    String mapped = mapTrusted(path);
     try {
       Response response = mapped == null ? null : session.timedRequest("knownFile").add(mapped).add(reader).call();
       return response != null && response.hasMore() ? response : null;
@@ -189,8 +194,9 @@ final class KnownFiles {
     return false;
   }
 
-  private static String mapTrusted(MountTable mounts, Path path) {
-    String mapped = mounts == null ? null : mounts.resolve(path);
-    return mapped != null && mounts.isTrusted(mapped) && !Refresher.isScratch(mapped) ? mapped : null;
+  /** Returns the GooseFS path if any job may take its version from the master, whatever this job's endpoint is. */
+  private String mapCompared(Path path) throws IOException {
+    Route route = mounts.resolve(path);
+    return route != null && route.hasExplicitFreshness && !Refresher.isScratch(route.path) ? route.path : null;
   }
 }

@@ -4,8 +4,6 @@ import java.io.FileNotFoundException;
 import java.io.IOException;
 import java.io.InterruptedIOException;
 import java.util.List;
-import java.util.Map;
-import java.util.TreeMap;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 import org.apache.hadoop.security.AccessControlException;
@@ -22,7 +20,7 @@ final class Monitor {
 
   private final Session session;
   private final CountDownLatch firstAttempt = new CountDownLatch(1);
-  private volatile MountTable mounts;
+  private volatile List<String> namespaces;
   private volatile boolean available = true;
   private Long recoveredAt;
   private int relapses;
@@ -42,16 +40,16 @@ final class Monitor {
 
   /** Returns whether the cluster is available and its namespace table is known. */
   boolean isConnected() {
-    return available && mounts != null;
+    return available && namespaces != null;
   }
 
-  /** Returns the last namespace table, or null if no master has responded yet. Waits for the first attempt. */
-  MountTable mounts() throws InterruptedIOException {
+  /** Returns the names of the namespaces, or null if no master has responded yet. Waits for the first attempt. */
+  List<String> namespaces() throws InterruptedIOException {
     try {
       if (firstAttempt.getCount() > 0) {
         firstAttempt.await();
       }
-      return mounts;
+      return namespaces;
     } catch (InterruptedException e) {
       Thread.currentThread().interrupt();
       throw new InterruptedIOException("interrupted while waiting for the GooseFS namespace table");
@@ -138,12 +136,10 @@ final class Monitor {
 
   private void loadMounts() throws IOException {
     Settings settings = session.settings();
-    Map<String, String> namespaces = new TreeMap<>();
-    Response response = session.request("namespaces").call(settings.timeoutMs);
-    while (response.hasMore()) {
-      namespaces.put(response.text(), response.text());
-    }
-    List<String> trusted = session.request("trustedNamespaces").call(settings.timeoutMs).texts();
-    mounts = new MountTable(namespaces, settings.aliases, trusted);
+    Request request = session.request("loadRoutes");
+    settings.aliases.forEach(request::add);
+    Response response = request.call(settings.timeoutMs);
+    response.texts().forEach(Log::warnOnce);
+    namespaces = response.texts();
   }
 }

@@ -55,7 +55,7 @@ public class S3AFileSystem extends WatchedS3AFileSystem {
     if (getConf().getTrimmed("fs.s3a.encryption.algorithm", legacy).matches("(?i)CSE.*|SSE-C")) {
       Log.warnOnce("GooseFS does not accelerate " + getUri() + ", because the client holds its encryption key.");
     } else {
-      accelerator.start(conf, Accelerator.Trait.SEEKS_PAST_END);
+      accelerator.start(conf, endpoint(), Accelerator.Trait.SEEKS_PAST_END);
     }
   }
 
@@ -223,6 +223,20 @@ public class S3AFileSystem extends WatchedS3AFileSystem {
     } finally {
       accelerator.close();
     }
+  }
+
+  /** Returns null if the configuration does not determine the endpoint. It already has the bucket's own options. */
+  private String endpoint() {
+    String endpoint = getConf().getTrimmed("fs.s3a.endpoint", "");
+    if (!endpoint.isEmpty()) {
+      return endpoint;
+    }
+    // Only some releases of the AWS SDK follow these variables.
+    if (System.getenv("AWS_ENDPOINT_URL") != null || System.getenv("AWS_ENDPOINT_URL_S3") != null) {
+      return null;
+    }
+    boolean isInChina = getConf().getTrimmed("fs.s3a.endpoint.region", "").startsWith("cn-");
+    return isInChina ? "s3.amazonaws.com.cn" : "s3.amazonaws.com";
   }
 
   private FileStatus statusOf(Path path, Entry entry, Version version) throws IOException {
