@@ -1,4 +1,4 @@
-"""A GooseFS client for fsspec. `goosefs_io.aio` adapts it to asyncio, and `goosefs_io.torch` to PyTorch."""
+"""A GooseFS client for fsspec. The modules `aio`, `arrow` and `torch` serve asyncio, pyarrow and PyTorch."""
 
 from ._acceleration import ReadStatistics, accelerate, read_statistics
 from ._filesystem import GooseFileSystem

@@ -1,6 +1,7 @@
 """Turns on the acceleration of `s3://` paths, in this process and in the Python processes that it starts."""
 
-import importlib
+import atexit
+import importlib.util
 import json
 import os
 import re
@@ -10,9 +11,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+from . import _report
 from ._cluster import Cluster
 from ._process import PerProcess
-from ._startup.sitecustomize import ADAPTERS, Finder
+from ._startup.sitecustomize import ADAPTERS, REPORT_VARIABLE, Finder, summarise
 
 # Holds the arguments of `accelerate`. `_startup/sitecustomize.py` looks for it too.
 VARIABLE = "_GOOSEFS_IO_ACCELERATE"
@@ -25,7 +27,7 @@ class ReadStatistics:
 
     # From GooseFS, including the data that a worker had to fetch.
     cache_bytes: int
-    # From the store, by s3fs.
+    # From the store, by s3fs, or by pyarrow in a file that the cache stopped serving.
     store_bytes: int
 
 
@@ -44,7 +46,7 @@ store_bytes = PerProcess(Counter)
 
 
 def accelerate(masters: str = "", settings: Mapping[str, object] | None = None) -> None:
-    """Makes fsspec and s3fs read mounted buckets through the cache. File systems that exist already are not affected.
+    """Makes s3fs and pandas read mounted buckets through the cache. File systems that exist already are not affected.
 
     The arguments are those of `GooseFileSystem`. Child processes get them through the environment, so a secret in
     `settings` raises `ValueError`. This call does not contact the cluster.
@@ -54,10 +56,13 @@ def accelerate(masters: str = "", settings: Mapping[str, object] | None = None) 
             f"{secrets[0]} is secret, and accelerate would put it in the environment of all child processes; "
             "use goosefs.security.token.file or the site file"
         )
-    try:
-        importlib.import_module("s3fs")
-    except ImportError as error:
-        raise ImportError("accelerating s3:// paths needs s3fs; install goosefs-io[s3]") from error
+    if not any(name in sys.modules or importlib.util.find_spec(name) for name in ["s3fs", "pyarrow"]):
+        raise ImportError("accelerating s3:// paths needs s3fs or pyarrow; install goosefs-io[s3]")
+    if REPORT_VARIABLE not in os.environ:
+        _report.begin()
+        atexit.register(summarise)
+    if "s3fs" in sys.modules and VARIABLE not in os.environ:
+        _report.note("import", "s3fs was imported before accelerate(), which changes no imported name or file system")
     export(Cluster.of(masters, settings))
     for name, adapter in ADAPTERS.items():
         if name in sys.modules:

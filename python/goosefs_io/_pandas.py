@@ -1,39 +1,47 @@
-"""Makes `pandas.read_parquet` use fsspec for mounted buckets. Without storage options, it uses pyarrow's S3 client."""
+"""Makes `pandas.read_parquet` take file content from the cache when it uses pyarrow's S3 client.
+
+With storage options, pandas uses s3fs instead, which has its own adapter.
+"""
 
 import functools
-import logging
-import re
+import inspect
 import sys
 from typing import Any
 
-import fsspec
+from ._acceleration import exported_cluster
+from ._cache.versions import versions
+from ._requirements import UnsupportedError, report_unsupported, require_functions
 
-# Only pyarrow understands a query or credentials in a URL, and only pyarrow decodes it.
-PLAIN_URL = re.compile(r"s3://[^?@%]+")
+OLDEST = "2.1"
+# Returns the path, the open handles and the file system for a read or a write.
+RESOLVER = "_get_path_or_handle"
 
 
 def install() -> None:
-    engine = getattr(sys.modules["pandas.io.parquet"], "PyArrowImpl", None)
-    if engine is None or hasattr(engine.read, "is_accelerated"):
+    module = sys.modules["pandas.io.parquet"]
+    try:
+        require_functions(module, {RESOLVER: ["mode"]})
+    except UnsupportedError as error:
+        report_unsupported(sys.modules["pandas"], OLDEST, error)
         return
-    original = engine.read
+    original = getattr(module, RESOLVER)
+    original = getattr(original, "unaccelerated", original)
+    signature = inspect.signature(original)
+    cluster = exported_cluster()
 
     @functools.wraps(original)
-    def read(self: Any, path: Any, *arguments: Any, **options: Any) -> Any:
-        if options.get("storage_options") is None and options.get("filesystem") is None and _is_served(path):
-            options["storage_options"] = {}
-        return original(self, path, *arguments, **options)
+    def resolve(*arguments: Any, **options: Any) -> Any:
+        resolved = original(*arguments, **options)
+        match resolved:
+            case (str(path), handles, store) if getattr(store, "type_name", None) == "s3":
+                if signature.bind(*arguments, **options).arguments.get("mode", "rb") != "rb":
+                    # The process may read this file or tree through s3fs next.
+                    versions.record_change(path.rstrip("/"))
+                    return resolved
+                from ._arrow.one_read import for_one_read
 
-    vars(read)["is_accelerated"] = True
-    engine.read = read
+                return path, handles, for_one_read(store, path, cluster)
+        return resolved
 
-
-def _is_served(path: object) -> bool:
-    if not isinstance(path, str) or not PLAIN_URL.fullmatch(path):
-        return False
-    try:
-        return bool(fsspec.filesystem("s3")._serves_tree(path))
-    except Exception as error:
-        # The program did not ask for s3fs, so no failure of s3fs may stop it.
-        logging.getLogger("goosefs_io").warning("%s is read without the cache: %s", path, error)
-        return False
+    vars(resolve)["unaccelerated"] = original
+    setattr(module, RESOLVER, resolve)

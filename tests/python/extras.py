@@ -36,6 +36,16 @@ def environment(name: str) -> Path:
     return once(pins, create) / "bin"
 
 
+def directory_of(name: str) -> Path:
+    """Installs the packages without their dependencies, and returns a directory for PYTHONPATH."""
+    pins = HERE / "requirements" / f"{name}.txt"
+
+    def create(directory: Path) -> None:
+        _pip(Path(sys.executable), "--no-deps", "--upgrade", "--target", directory, "-r", pins)
+
+    return once(pins, create)
+
+
 def once(pins: Path, fill: Callable[[Path], object]) -> Path:
     """Returns a cached directory for the current content of `pins`. Calls `fill` unless an earlier call succeeded."""
     if sys.prefix == sys.base_prefix:

@@ -7,21 +7,27 @@ import functools
 import operator
 import os
 import posixpath
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Awaitable, Mapping
+from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
 import fsspec
 import s3fs.core
+from dateutil.tz import tzutc
 from fsspec.asyn import get_loop, sync
 from fsspec.callbacks import DEFAULT_CALLBACK
 
-from .._acceleration import cache_bytes, exported_cluster, store_bytes
+from .. import _report
+from .._acceleration import store_bytes
+from .._cache.monitor import Monitor, in_thread
+from .._cache.routing import Router, Target
+from .._cache.source import CHUNK_BYTES, CachedObject, Version, count_served, look_up, open_version
+from .._cache.versions import ABSENT, versions
 from .._cluster import Cluster
+from . import checks
+from .adapter import FILE_OPTIONS
 from .batch import SMALL_BYTES, Batch
-from .file import CachedObject, S3File
-from .monitor import Monitor, in_thread
-from .mounts import Target, service_of
-from .versions import ABSENT, describe, versions
+from .file import Opened, S3File
 
 if TYPE_CHECKING:
     from .._native import Object
@@ -64,7 +70,7 @@ class S3FileSystem(s3fs.core.S3FileSystem):
     def info(self, path: str, *arguments: Any, **options: Any) -> Any:
         found = None if arguments or any(options.values()) else self._known(path, headers=True)
         if found and found.stored_seconds is not None:
-            return describe(self._name(path), found)
+            return _describe(self._name(path), found)
         return sync(self.loop, self._info, path, *arguments, **options)
 
     def exists(self, path: str, **options: Any) -> Any:
@@ -79,10 +85,12 @@ class S3FileSystem(s3fs.core.S3FileSystem):
 
     def _known(self, path: str, headers: bool = False) -> Object | None:
         # s3fs answers from a cached listing without a request.
-        target = None if self._parent(path) in self.dircache else self._locate_blocking(path)
+        if self._parent(path) in self.dircache or self._needs_store():
+            return None
+        target = self._locate_blocking(path, is_read=False)
         if not target or not versions.may_ask_master(target):
             return None
-        found = self._monitor.attempt(lambda objects: objects.status(target.path, headers))
+        found = target.monitor.attempt(lambda objects: objects.status(target.route.path, headers))
         return found if found and versions.accepts(target, found) else None
 
     # Reads.
@@ -99,16 +107,21 @@ class S3FileSystem(s3fs.core.S3FileSystem):
             "fill_cache": self.default_fill_cache,
             "requester_pays": bool(self.req_kw),
         }
-        names = [*defaults, "autocommit", "cache_options", "size", "version_id"]
-        given = {name: value for name in names if (value := options.pop(name, None)) is not None}
-        target = None if _has_customer_key(options) else self._locate_blocking(path)
-        source = self._open_lasting(target) if target else None
-        return S3File(self, path, source, s3_additional_kwargs=self.s3_additional_kwargs | options, **defaults | given)
+        given = {name: value for name in FILE_OPTIONS if (value := options.pop(name, None)) is not None}
+        target = None if _has_customer_key(options) else self._locate_blocking(path, is_read=True)
+        opened = self._open_lasting(target) if target else None
+        if opened and given.get("size", opened.source.size) != opened.source.size:
+            opened = None
+        return S3File(self, path, opened, s3_additional_kwargs=self.s3_additional_kwargs | options, **defaults | given)
+
+    async def _cat_ranges(self, *arguments: Any, **options: Any) -> Any:
+        with checks.one_call():
+            return await super()._cat_ranges(*arguments, **options)
 
     async def _cat_file(
         self, path: str, version_id: str | None = None, start: int | None = None, end: int | None = None, **options: Any
     ) -> bytes:
-        target = await self._locate(path) if not version_id and options.keys() <= TUNING else None
+        target = await self._locate(path, is_read=True) if not version_id and options.keys() <= TUNING else None
         if target and (cached := await self._read(target, start, end)) is not None:
             return cached
         data: bytes = await super()._cat_file(path, version_id, start, end, **options)
@@ -120,62 +133,85 @@ class S3FileSystem(s3fs.core.S3FileSystem):
     ) -> None:
         if os.path.isdir(lpath):
             return
-        target = await self._locate(rpath) if not version_id and options.keys() <= TUNING else None
+        target = await self._locate(rpath, is_read=True) if not version_id and options.keys() <= TUNING else None
         source = await self._open_object(target) if target else None
-        if source is None or not (await in_thread(source.download, lpath, callback)):
+        if source is None or not (await in_thread(_download, source, lpath, callback)):
             await super()._get_file(rpath, lpath, callback, version_id, **options)
             store_bytes.get().add(os.path.getsize(lpath))
 
     async def _read(self, target: Target, start: int | None, end: int | None) -> bytes | None:
-        is_whole = start is None and end is None
-        if is_whole and versions.may_ask_master(target):
-            if not (self._batch and self._batch.is_open()):
-                self._batch = Batch(self._monitor)
-            found = await self._batch.read(target.path)
-            if found and found.content is not None and versions.accepts(target, found):
-                cache_bytes.get().add(found.size)
-                return found.content
-            source = await (self._open_object(target) if found else self._open_current(target))
-        else:
-            source = await self._open_object(target)
+        if start is None and end is None:
+            return await self._read_whole(target)
+        # Each file system checks with its own credentials.
+        source = await checks.share((id(self), target.name), lambda: self._open_object(target))
         # Stores differ in their answers to an empty range.
-        if not source or not (is_whole or range(source.size)[start:end]):
+        if not source or not range(source.size)[start:end]:
             return None
         return await in_thread(source.read, start, end)
 
+    async def _read_whole(self, target: Target) -> bytes | None:
+        found = None
+        if versions.may_ask_master(target):
+            if not (self._batch and self._batch.accepts(target)):
+                self._batch = Batch(target.monitor)
+            found = await self._batch.read(target)
+        if found and found.content is not None and versions.accepts(target, found):
+            count_served(found.size)
+            return found.content
+        opened = await in_thread(self._open_known, target) if found else None
+        opened = opened or await self._open_current(target, self._head(target.name))
+        return await in_thread(opened.source.read, None, None) if opened else None
+
     async def _open_object(self, target: Target) -> CachedObject | None:
-        source = await in_thread(self._open_known, target) if versions.may_ask_master(target) else None
-        return source or await self._open_current(target)
+        opened = await in_thread(self._open_known, target) if versions.may_ask_master(target) else None
+        opened = opened or await self._open_current(target, self._head(target.name))
+        return opened.source if opened else None
 
-    def _open_lasting(self, target: Target) -> CachedObject | None:
+    def _open_lasting(self, target: Target) -> Opened | None:
         """Opens a version that can be read to its end. The store may no longer have the one that the master knows."""
-        source = self._open_known(target) if versions.may_ask_master(target) else None
-        if not (source and (source.preload() if source.size <= SMALL_BYTES else source.is_cached)):
-            source = sync(self.loop, self._open_current, target)
-        return source
+        if versions.may_ask_master(target) and (opened := self._open_known(target)):
+            source = opened.source
+            if source.preload() if source.size <= SMALL_BYTES else source.is_cached:
+                return opened
+        current: Opened | None = sync(self.loop, self._open_current, target, self._info(target.name, refresh=True))
+        return current
 
-    def _open_known(self, target: Target) -> CachedObject | None:
-        found = self._look_up(target, False)
+    def _open_known(self, target: Target) -> Opened | None:
+        found = target.monitor.attempt(lambda objects: objects.open_fresh(target.route.path))
         if found and versions.accepts(target, found):
-            return CachedObject(self.cluster, target, found, describe(target.name, found))
+            return Opened(CachedObject(target, found), _describe(target.name, found))
         return None
 
-    async def _open_current(self, target: Target) -> CachedObject | None:
-        """Opens the version that the store shows to the job's credentials."""
+    async def _open_current(self, target: Target, status: Awaitable[dict[str, Any]]) -> Opened | None:
+        """Opens the version that the store shows to the job's credentials in `status`."""
         # The master's request to the store, if it needs one, overlaps with ours.
-        lookup = in_thread(self._look_up, target, False)
-        details = await self._info(target.name, refresh=True)
-        if details["type"] != "file":
+        lookup = in_thread(look_up, target)
+        try:
+            details = await status
+        except FileNotFoundError:
+            raise
+        except OSError:
+            # The response to a HEAD has no explanation, so s3fs must get its own error.
             return None
+        if details["type"] != "file" or not details.get("ETag"):
+            return None
+        modified = details.get("LastModified")
+        version = Version(details["ETag"], details["size"], modified.timestamp() if modified else None)
         found = await lookup
-        if not (found and versions.confirm(target, found, details)):
-            found = await in_thread(self._look_up, target, True)
-        if found and versions.confirm(target, found, details):
-            return CachedObject(self.cluster, target, found, details)
-        return None
+        if found and version.matches(found):
+            source = open_version(target, version, found)
+        else:
+            source = await in_thread(open_version, target, version, found)
+        return Opened(source, details) if source else None
 
-    def _look_up(self, target: Target, current: bool) -> Object | None:
-        return self._monitor.attempt(lambda objects: objects.open(target.path, current))
+    async def _head(self, name: str) -> dict[str, Any]:
+        """Describes an object with one request. `_info` would also list a missing name."""
+        bucket, _, key = name.partition("/")
+        try:
+            response = await self._call_s3("head_object", Bucket=bucket, Key=key, **self.req_kw)
+        except FileNotFoundError:
+            raise FileNotFoundError(name) from None
+        return {**response, "type": "file", "size": response["ContentLength"]}
 
     # What s3fs learns from the store, and does to it.
 
@@ -207,57 +243,77 @@ class S3FileSystem(s3fs.core.S3FileSystem):
 
     async def _announce(self, names: list[str]) -> None:
         """Has the master refresh changed objects, where other processes would trust its old version."""
-        directories: dict[str, list[str]] = {}
+        directories: dict[tuple[Monitor, str], list[str]] = {}
         for name in names:
-            if (target := await self._locate(name, for_reading=False)) and target.mount.is_trusted:
-                directories.setdefault(posixpath.dirname(target.path), []).append(target.path)
-        calls = [operator.methodcaller("refresh", directory, paths) for directory, paths in directories.items()]
-        await asyncio.gather(*(in_thread(self._monitor.attempt, call) for call in calls))
+            if (target := await self._locate(name, is_read=False)) and target.route.has_explicit_freshness:
+                path = target.route.path
+                directories.setdefault((target.monitor, posixpath.dirname(path)), []).append(path)
+        refreshes = [
+            in_thread(monitor.attempt, operator.methodcaller("refresh", directory, paths))
+            for (monitor, directory), paths in directories.items()
+        ]
+        await asyncio.gather(*refreshes)
 
     # The mapping to GooseFS paths. None means that the cache does not serve the path now.
 
-    @property
-    def _monitor(self) -> Monitor:
-        return Monitor.of(self.cluster)
-
-    async def _locate(self, path: str, for_reading: bool = True) -> Target | None:
+    async def _locate(self, path: str, *, is_read: bool) -> Target | None:
         if self._s3 is None:
             await self.set_session()
-        if not self._monitor.has_started:
-            await in_thread(self._monitor.start)
-        return self._resolve(path, for_reading)
+        router = Router.of(self.cluster)
+        if not router.is_prepared(self._name(path)):
+            await in_thread(router.prepare, self._name(path))
+        return self._resolve(path, is_read)
 
-    def _locate_blocking(self, path: str) -> Target | None:
+    def _locate_blocking(self, path: str, *, is_read: bool) -> Target | None:
         if self._s3 is None:
             self.connect()
-        self._monitor.start()
-        return self._resolve(path, for_reading=True)
+        return self._resolve(path, is_read)
 
-    def _serves_tree(self, path: str) -> bool:
-        """Returns whether a file or directory is in a mount, and s3fs has credentials for it."""
-        return bool(
-            self._locate_blocking(posixpath.join(path, "entry")) and sync(self.loop, self.session.get_credentials)
-        )
-
-    def _resolve(self, path: str, for_reading: bool) -> Target | None:
-        if str(path).endswith("/") or (
-            for_reading and (self.version_aware or _has_customer_key(self.s3_additional_kwargs))
-        ):
+    def _resolve(self, path: str, is_read: bool) -> Target | None:
+        name = self._name(path)
+        if str(path).endswith("/") or "/" not in name or "?versionId=" in name:
             return None
-        return self._monitor.resolve(service_of(self._s3.meta.endpoint_url), self._name(path))
+        router = Router.of(self.cluster)
+        if not is_read:
+            return router.locate(name, self._s3.meta.endpoint_url)
+        if self._needs_store():
+            _report.note("options", "s3fs reads from the store if it has version_aware=True or a customer key")
+            return None
+        return router.locate_for_reading(name, self._s3.meta.endpoint_url)
+
+    def _needs_store(self) -> bool:
+        return self.version_aware or _has_customer_key(self.s3_additional_kwargs)
 
     def _name(self, path: str) -> str:
         return str(self._strip_protocol(path)).lstrip("/")
 
 
-def install() -> None:
-    S3FileSystem.cluster = exported_cluster()
-    s3fs.S3FileSystem = S3FileSystem
-    for protocol in S3FileSystem.protocol:
-        fsspec.register_implementation(protocol, S3FileSystem, clobber=True)
-    if not hasattr(fsspec.asyn, "reset_after_fork") and hasattr(fsspec.asyn, "reset_lock"):
-        # In these releases, a forked child would wait forever for its parent's event loop.
-        os.register_at_fork(after_in_child=fsspec.asyn.reset_lock)
+def _describe(name: str, found: Object) -> dict[str, Any]:
+    """Returns the description that s3fs would give."""
+    # `ukey` hashes the text of this value, so the time zone must have botocore's type.
+    modified = None if found.stored_seconds is None else datetime.fromtimestamp(found.stored_seconds, tzutc())
+    return {
+        "ETag": f'"{found.etag}"',
+        "LastModified": modified,
+        "size": found.size,
+        "name": name,
+        "type": "file",
+        "StorageClass": found.headers.get("x-amz-storage-class", "STANDARD"),
+        "VersionId": None,
+        "ContentType": found.headers.get("content-type"),
+    }
+
+
+def _download(source: CachedObject, path: str, callback: Any) -> bool:
+    callback.set_size(source.size)
+    with open(path, "wb") as file:
+        for offset in range(0, source.size, CHUNK_BYTES):
+            chunk = source.read(offset, offset + CHUNK_BYTES)
+            if chunk is None:
+                callback.absolute_update(0)
+                return False
+            callback.relative_update(file.write(chunk))
+    return True
 
 
 def _has_customer_key(options: Mapping[str, Any]) -> bool:

@@ -1,5 +1,7 @@
 """Fixtures: `fs` is a client of the session's cluster, in which the test has the directory `root`, or `url`."""
 
+import contextlib
+import subprocess
 import sys
 import uuid
 
@@ -7,7 +9,8 @@ import pytest
 
 import extras
 from fuse import tools
-from package.scenarios import job_variables
+from package import scenarios
+from package.jobs import Job
 from package.staging import stage
 from security.conftest import *  # noqa: F403
 
@@ -41,7 +44,22 @@ def data_python():
 
 @pytest.fixture(scope="session")
 def s3_python():
-    return extras.environment("s3fs") / "python"
+    return compiled(extras.environment("s3fs") / "python", "s3fs, aiobotocore.client")
+
+
+@pytest.fixture(scope="session")
+def frames_python():
+    """An interpreter with pandas, pyarrow, s3fs, dask and zarr."""
+    return compiled(extras.environment("frames") / "python", "s3fs, pandas, pyarrow.dataset, pyarrow.parquet")
+
+
+def compiled(python, modules):
+    """Writes the bytecode of these modules, which each test would otherwise compile again. Returns `python`."""
+    marker = python.with_name("compiled")
+    if not marker.exists():
+        subprocess.run([python, "-I", "-c", f"import {modules}"], check=True)
+        marker.touch()
+    return python
 
 
 @pytest.fixture(scope="session")
@@ -59,4 +77,18 @@ def any_python(request):
 
 @pytest.fixture
 def s3_variables(cluster, proxy):
-    return job_variables(cluster.address, proxy.endpoint)
+    # A job that is killed leaves its report in the temporary directory.
+    return scenarios.job_variables(cluster.address, proxy.endpoint) | {"TMPDIR": str(stage())}
+
+
+@pytest.fixture
+def start_job(s3_python, s3_variables, bucket):
+    """Starts `serve` in a module of `programs`, and returns its `Job`."""
+    with contextlib.ExitStack() as stack:
+
+        def start(python=s3_python, environment=(), program="job"):
+            variables = s3_variables | dict(environment)
+            process = stack.enter_context(scenarios.start(f"{program}.serve", python=python, environment=variables))
+            return Job(process, bucket.name)
+
+        yield start

@@ -28,11 +28,12 @@ def start(function, *arguments, python=sys.executable, environment=()):
 
 
 @contextlib.contextmanager
-def launch(command, environment):
+def launch(command, environment, stderr=None):
     """Starts a command that can import the package. Kills it and its children afterwards."""
-    path = {"PYTHONPATH": f"{stage()}:{Path(__file__).with_name('programs')}"}
+    directories = [stage(), Path(__file__).with_name("programs"), dict(environment).get("PYTHONPATH")]
+    path = {"PYTHONPATH": ":".join(str(directory) for directory in directories if directory)}
     variables = clean_environment() | OFFLINE | dict(environment) | path
-    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": stderr}
     with subprocess.Popen(command, env=variables, text=True, start_new_session=True, **pipes) as process:
         try:
             yield process

@@ -1,10 +1,7 @@
 """s3:// paths through the cache. The proxy counts the requests of both the job and the cluster."""
 
-import ast
-import contextlib
 import os
 import random
-import select
 import signal
 
 import goosefs_io
@@ -16,25 +13,6 @@ from stores.proxy import Proxy
 
 pytestmark = pytest.mark.shared_cluster
 LARGE = random.Random(0).randbytes(1 << 20)
-
-
-@pytest.fixture
-def start_job(s3_python, s3_variables, bucket):
-    """Starts `programs/job.py`, and returns a function that evaluates an expression there. `@` is the bucket."""
-    with contextlib.ExitStack() as stack:
-
-        def start(python=s3_python, environment=()):
-            variables = s3_variables | dict(environment)
-            process = stack.enter_context(scenarios.start("job.serve", python=python, environment=variables))
-
-            def evaluate(expression):
-                print(expression.replace("@", f"s3://{bucket.name}"), file=process.stdin, flush=True)
-                assert select.select([process.stdout], [], [], scenarios.SECONDS_MAX)[0], "the job hangs"
-                return ast.literal_eval(process.stdout.readline())
-
-            return evaluate
-
-        yield start
 
 
 def warm(cluster, bucket, proxy, freshness="default"):
@@ -59,7 +37,7 @@ def test_reads_come_from_the_cache_at_the_stores_version(start_job, cluster, buc
     assert job("read('@/small')") == b"replaced since the listing"
     bucket.delete("small")
     assert job("read('@/small')") == job("fs.cat('@/small')") == "FileNotFoundError"
-    with proxy.refuse("HeadObject"):
+    with proxy.refuse(("HeadObject", "GetObject")):
         assert job("read('@/large')") == "PermissionError"
 
 
@@ -114,19 +92,112 @@ def test_a_version_that_neither_cache_nor_store_has_is_not_opened(start_job, clu
 
 
 @pytest.mark.full
-def test_other_stores_versions_and_customer_keys_go_to_s3fs(start_job, cluster, bucket, proxy):
+def test_other_buckets_versions_and_customer_keys_go_to_s3fs(start_job, cluster, bucket, proxy):
     warm(cluster, bucket, proxy, "1h")
     job = start_job()
     other = type(bucket)(bucket.server)
     other.put("small", b"other")
     assert job(f"read('s3://{other.name}/small')") == b"other"
-    with Proxy(bucket.server.port) as elsewhere:
-        assert job(f"read('@/small', endpoint_url='{elsewhere.endpoint}')") == b"one\ntwo\n"
-        assert len(elsewhere.requests("GetObject")) == 1
     assert job("read('@/small?versionId=null')") == job("fs.cat_file('@/small', version_id='null')") == b"one\ntwo\n"
     job("read('@/small', s3_additional_kwargs={'SSECustomerAlgorithm': 'AES256', 'SSECustomerKey': 'k' * 32})")
     assert "x-amz-server-side-encryption-customer-key" in proxy.requests(key="small")[-1].headers
     assert job("sources()")["cache"] == 0
+
+
+def test_a_job_at_another_endpoint_reads_its_own_stores_version(start_job, cluster, bucket, proxy):
+    warm(cluster, bucket, proxy, "1h")
+    job = start_job()
+    with Proxy(bucket.server.port) as elsewhere:
+        options = f"endpoint_url='{elsewhere.endpoint}'"
+        assert job(f"read('@/small', {options})") == b"one\ntwo\n"
+        assert [request.operation for request in elsewhere.requests()] == ["HeadObject"]
+        assert proxy.requests() == []
+
+        headers = {"etag": '"staging"', "content-length": 7}
+        with elsewhere.respond(key="small", headers=headers, body=b"staging"):
+            assert job(f"fsspec.filesystem('s3', {options}).cat_file('@/small')") == b"staging"
+
+
+@pytest.mark.parametrize("freshness", ["default", "1h"])
+def test_missing_keys_and_ranges_take_no_more_requests_than_s3fs(start_job, cluster, bucket, proxy, freshness):
+    warm(cluster, bucket, proxy, freshness)
+    job = start_job()
+    ranges = "cat_ranges(['@/large'] * 100, list(range(100)), list(range(5, 105)))"
+    assert job(f"fs.{ranges}") == [LARGE[start : start + 5] for start in range(100)]
+    assert len(proxy.requests()) == (1 if freshness == "default" else 0)
+
+    for call in ["cat_file('@/missing')", "cat_file('@/missing', start=1)", "open('@/missing')"]:
+        proxy.clear()
+        assert job(f"plain().{call}") == "FileNotFoundError"
+        expected = len(proxy.requests())
+        proxy.clear()
+        assert job(f"fs.{call}") == "FileNotFoundError"
+        assert len(proxy.requests()) <= expected, call
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("freshness", ["default", "strict", "1h"])
+def test_zarr_takes_no_more_requests_than_with_s3fs(frames_python, s3_variables, cluster, bucket, proxy, freshness):
+    cluster.cli("ns", "setPolicy", "--freshness", freshness, "data")
+    url = f"s3://{bucket.name}"
+    options = {"python": frames_python, "environment": s3_variables}
+    scenarios.run("arrays.write", url, **options)
+    counts = {}
+    for mode in ["plain", "accelerated", "accelerated"]:
+        for name in ["sparse", "sharded"]:
+            proxy.clear()
+            scenarios.run("arrays.read", url, name, mode, **options)
+            counts[name, mode] = len(proxy.requests())
+    print(counts)
+    assert counts["sparse", "accelerated"] <= counts["sparse", "plain"]
+    assert counts["sharded", "accelerated"] <= counts["sharded", "plain"]
+
+
+def test_no_read_joins_a_check_that_was_already_sent(start_job, cluster, bucket, proxy):
+    warm(cluster, bucket, proxy)
+    job = start_job()
+    with proxy.hold("HeadObject", after=True, times=1) as held:
+        job("(early := concurrent.futures.ThreadPoolExecutor().submit(fs.cat_file, '@/small', start=0, end=3)) and 0")
+        held.wait()
+        bucket.put("small", b"new content")
+        assert job("fs.cat_file('@/small', start=0, end=3)") == b"new"
+    assert job("early.result()") in (b"one", b"new")
+
+
+def test_an_open_file_has_the_size_and_the_blocks_that_s3fs_gives_it(start_job, bucket):
+    bucket.put_many({"ten": b"0123456789", "cold": 3 * LARGE})
+    job = start_job()
+    assert job("fs.open('@/ten', size=4).read()") == b"0123"
+    assert job("(file := fs.open('@/cold')).read(10)") == LARGE[:10]
+    bucket.put("cold", b"replaced")
+    assert job("read('@/cold')") == b"replaced"
+    assert job("file.read()") == (3 * LARGE)[10:]
+
+
+def test_a_refused_read_has_the_error_of_s3fs(start_job, cluster, bucket, proxy, tmp_path):
+    warm(cluster, bucket, proxy)
+    job = start_job()
+
+    def assert_same_error(call, expected):
+        error = job(f"error_of(lambda: fs.{call})")
+        assert error == job(f"error_of(lambda: plain().{call})")
+        assert error.startswith(expected)
+
+    with proxy.refuse(("HeadObject", "GetObject"), code="InvalidAccessKeyId"):
+        assert_same_error("cat_file('@/small', start=1)", "PermissionError")
+        assert_same_error(f"get_file('@/small', '{tmp_path}/copy')", "PermissionError")
+    with proxy.refuse("ListObjects"):
+        assert job("fs.cat_file('@/missing', start=1)") == "FileNotFoundError"
+
+
+@pytest.mark.own_cluster
+def test_a_job_outlives_a_dead_cache(start_job, cluster, bucket, proxy):
+    warm(cluster, bucket, proxy)
+    job = start_job()
+    assert job("fs.cat('@/small')") == b"one\ntwo\n"
+    cluster.kill()
+    assert job("[fs.cat('@/small'), read('@/large')]") == [b"one\ntwo\n", LARGE]
+    assert job("sources()") == {"cache": 8, "store": 8 + len(LARGE)}
 
 
 @pytest.mark.full

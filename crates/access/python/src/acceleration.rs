@@ -7,19 +7,28 @@ use crate::session::Client;
 use crate::writer::Headers;
 use client::files::{Entry, List, Lookup, ObjectKey, Result};
 use client::recheck::{has_known_entries, if_present};
+use client::store_map::{self, StoreMap, StoreMatch};
 use client::{Error, FileStatus, Freshness};
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all, try_join_all};
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
+use settings::{Source, network, zookeeper};
 use std::collections::HashMap;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::sleep;
-use types::{ErrorKind, Fingerprint, FreshnessPolicy, GfsPath, PersistenceState, Right};
+use types::{ErrorKind, Fingerprint, GfsPath, PersistenceState, Right};
 
 const PREFIX: &str = "goosefs.user.client.transparent_acceleration";
-const ENDPOINT_KEYS: [&str; 2] = ["goosefs.underfs.s3.endpoint", "fs.s3a.endpoint"];
+/// The settings that say where a cluster is.
+const ADDRESS_KEYS: [&str; 5] = [
+    "goosefs.master.rpc.addresses",
+    "goosefs.master.hostname",
+    "goosefs.master.rpc.port",
+    network::GROUP,
+    zookeeper::ENABLED,
+];
 /// A call that takes this long checks that a master still responds.
 const SLOW_CALL: Duration = Duration::from_millis(50);
 /// More changed files than this in one directory are refreshed by a listing.
@@ -29,6 +38,8 @@ const LOOKUPS_MAX: usize = 16;
 #[pyclass(frozen, module = "goosefs_io._native")]
 pub struct Objects {
     client: ProcessLocal<Client>,
+    stores: ProcessLocal<StoreMap>,
+    aliases: Vec<String>,
     master_timeout: Duration,
     #[pyo3(get)]
     read_seconds: f64,
@@ -38,19 +49,20 @@ pub struct Objects {
     refresh_seconds: f64,
     #[pyo3(get)]
     is_enabled: bool,
+    /// Whether any setting names the cluster.
     #[pyo3(get)]
-    aliases: Vec<String>,
+    is_configured: bool,
 }
 
+/// See [`store_map::Route`].
 #[pyclass(frozen, get_all, module = "goosefs_io._native")]
-struct Namespace {
+struct Route {
     path: String,
-    uri: String,
     mount_id: u64,
-    /// `None` if the namespace has recorded none, or a secured cluster hides it.
-    endpoint: Option<String>,
-    /// Whether the freshness lets the master give the status of files.
+    has_explicit_freshness: bool,
     is_trusted: bool,
+    is_endpoint_unknown: bool,
+    is_endpoint_different: bool,
 }
 
 /// One version of an object. Each call fills only the optional fields that it has looked up.
@@ -82,6 +94,8 @@ impl Objects {
             refresh_seconds: duration("goosefs.user.client.namespace.refresh.interval")?.as_secs_f64(),
             is_enabled: settings.switch(&format!("{PREFIX}.enabled")),
             aliases: settings.list(&format!("{PREFIX}.aliases")),
+            is_configured: ADDRESS_KEYS.iter().any(|key| settings.source(key) != Source::Default),
+            stores: ProcessLocal::new(StoreMap::default()),
             client,
         })
     }
@@ -90,22 +104,24 @@ impl Objects {
         self.client.settings.warnings()
     }
 
-    fn namespaces(&self, py: Python<'_>) -> PyResult<Vec<Namespace>> {
+    /// Returns the configured masters, or their ZooKeeper ensemble.
+    fn address(&self) -> String {
         let fs = &self.client.fs;
-        let namespaces = self.call(py, async { Ok(fs.namespaces().await?) }.boxed())?;
-        // Without the policies, each read checks the store.
-        let policies = self.call(py, async { Ok(fs.freshness_policies().await.unwrap_or_default()) }.boxed())?;
-        let described = namespaces.into_iter().map(|namespace| Namespace {
-            is_trusted: matches!(
-                policies.get(&namespace.path),
-                Some(FreshnessPolicy::WithinMs(_) | FreshnessPolicy::Never)
-            ),
-            endpoint: ENDPOINT_KEYS.iter().find_map(|key| namespace.properties.get(*key).cloned()),
-            mount_id: namespace.mount_id,
-            path: namespace.path,
-            uri: namespace.ufs_uri,
-        });
-        Ok(described.collect())
+        let masters: Vec<_> = fs.config().masters.iter().map(|(host, port)| network::join(host, *port)).collect();
+        fs.zookeeper().map_or_else(|| masters.join(","), |ensemble| ensemble.address.clone())
+    }
+
+    /// Reloads the map from URIs to paths, and returns its warnings.
+    fn load_routes(&self, py: Python<'_>) -> PyResult<Vec<String>> {
+        self.call(py, async { Ok(self.stores.load(&self.client.fs, &self.aliases).await?) }.boxed())
+    }
+
+    fn route(&self, uri: &str, endpoint: Option<&str>) -> Option<Route> {
+        self.stores.resolve(uri, endpoint).map(Route::from)
+    }
+
+    fn confirm_store(&self, mount_id: u64, endpoint: Option<&str>) {
+        self.stores.confirm(mount_id, endpoint);
     }
 
     fn ping_workers(&self, py: Python<'_>) -> PyResult<()> {
@@ -126,23 +142,41 @@ impl Objects {
         Ok(Object::of_entry(&entry))
     }
 
-    fn open(&self, py: Python<'_>, path: &str, current: bool) -> PyResult<Option<Object>> {
-        let fs = &self.client.fs;
-        let options =
-            Lookup { freshness: current.then_some(Freshness::NOW), access: Some(Right::READ), headers: false };
-        let lookup = async { if_present(fs.files().for_reading().entry_with(&GfsPath::parse(path)?, options).await) };
-        let Some(entry) = self.call(py, lookup.boxed())? else { return Ok(None) };
-        let Some(object) = Object::of_entry(&entry) else { return Ok(None) };
-        let reader = wait(py, async { Reader::new(fs, &entry) })?;
-        Ok(Some(Object { reader: Some(Py::new(py, reader)?), ..object }))
+    /// Opens the version that the master has, without a request to the store.
+    fn open_known(&self, py: Python<'_>, path: &str) -> PyResult<Option<Object>> {
+        self.open(py, path, Some(Freshness::KNOWN))
+    }
+
+    /// Opens a known object at the version that the namespace's freshness allows.
+    fn open_fresh(&self, py: Python<'_>, path: &str) -> PyResult<Option<Object>> {
+        let known = async { if_present(self.client.fs.status_with(&GfsPath::parse(path)?, Freshness::KNOWN).await) };
+        if self.call(py, known.boxed())?.is_some() { self.open(py, path, None) } else { Ok(None) }
+    }
+
+    /// Opens the version that the namespace's store has now.
+    fn open_current(&self, py: Python<'_>, path: &str) -> PyResult<Option<Object>> {
+        self.open(py, path, Some(Freshness::NOW))
     }
 
     /// Looks up objects in one batch, and reads those of at most `bytes_max` in another. Omits missing ones.
-    fn read_small(&self, py: Python<'_>, paths: Vec<String>, bytes_max: u64) -> PyResult<HashMap<String, Object>> {
+    ///
+    /// The master asks the store only about the `existing` paths, and about those of the `others` that it knows.
+    fn read_small(
+        &self,
+        py: Python<'_>,
+        existing: Vec<String>,
+        others: Vec<String>,
+        bytes_max: u64,
+    ) -> PyResult<HashMap<String, Object>> {
         let fs = &self.client.fs;
-        let paths: Vec<GfsPath> = paths.iter().filter_map(|path| GfsPath::parse(path).ok()).collect();
+        let parse = |paths: Vec<String>| Vec::from_iter(paths.iter().filter_map(|path| GfsPath::parse(path).ok()));
+        let mut paths = parse(existing);
+        let others = parse(others);
         let mut objects = HashMap::new();
         let read = async {
+            if !others.is_empty() {
+                paths.extend(fs.statuses_with(&others, Freshness::KNOWN).await?.into_keys());
+            }
             let mut small = Vec::new();
             for (path, status) in fs.statuses(&paths).await? {
                 let Some(object) = Object::of(&status) else { continue };
@@ -186,6 +220,16 @@ impl Objects {
 }
 
 impl Objects {
+    fn open(&self, py: Python<'_>, path: &str, freshness: Option<Freshness>) -> PyResult<Option<Object>> {
+        let fs = &self.client.fs;
+        let options = Lookup { freshness, access: Some(Right::READ), headers: false };
+        let lookup = async { if_present(fs.files().for_reading().entry_with(&GfsPath::parse(path)?, options).await) };
+        let Some(entry) = self.call(py, lookup.boxed())? else { return Ok(None) };
+        let Some(object) = Object::of_entry(&entry) else { return Ok(None) };
+        let reader = wait(py, async { Reader::new(fs, &entry) })?;
+        Ok(Some(Object { reader: Some(Py::new(py, reader)?), ..object }))
+    }
+
     /// Runs `work`, which may wait for the store, as long as a master answers other requests in time.
     fn call<T: Send>(&self, py: Python<'_>, work: BoxFuture<'_, Result<T>>) -> PyResult<T> {
         wait(py, async {
@@ -218,6 +262,19 @@ impl Objects {
         sleep(SLOW_CALL).await;
         let Ok(masters) = self.client.fs.masters().await else { return false };
         join_all(masters.into_iter().map(TcpStream::connect)).await.iter().all(std::io::Result::is_err)
+    }
+}
+
+impl From<store_map::Route> for Route {
+    fn from(route: store_map::Route) -> Route {
+        Route {
+            mount_id: route.mount_id,
+            has_explicit_freshness: route.has_explicit_freshness,
+            is_trusted: route.is_trusted(),
+            is_endpoint_unknown: route.store == StoreMatch::Unknown,
+            is_endpoint_different: route.store == StoreMatch::Different,
+            path: route.path,
+        }
     }
 }
 

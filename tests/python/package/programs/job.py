@@ -1,6 +1,7 @@
 """A program with s3:// paths that runs one line of input at a time, and prints its value or its exception."""
 
 import concurrent.futures
+import importlib
 import multiprocessing
 import sys
 import traceback
@@ -13,7 +14,10 @@ inherited = {}
 
 def serve():
     goosefs_io.accelerate(settings={"goosefs.user.client.transparent_acceleration.retry.interval": "200ms"})
-    names = globals() | {"fs": fsspec.filesystem("s3")}
+    evaluate_lines(globals() | {"fs": fsspec.filesystem("s3")})
+
+
+def evaluate_lines(names):
     for line in sys.stdin:
         try:
             print(repr(eval(line, names)))
@@ -25,6 +29,18 @@ def serve():
 def read(url, **options):
     with fsspec.open(url, **options) as file:
         return file.read()
+
+
+def error_of(call):
+    try:
+        call()
+    except Exception as error:
+        return repr(error)
+
+
+def plain():
+    """Returns s3fs without acceleration."""
+    return importlib.import_module("s3fs.core").S3FileSystem()
 
 
 def sources():
