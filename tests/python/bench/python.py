@@ -7,6 +7,7 @@ client compares its chunks while it is timed, whereas the package copies them in
 import contextlib
 import functools
 import getpass
+import io
 import random
 import statistics
 import sys
@@ -34,6 +35,9 @@ PARQUET_FILES = 8
 PARQUET_ROWS = 1_000_000
 # The number of files that are read one at a time, and in one call.
 S3_READS = {"open": 50, "cat": 512}
+PANDAS_BYTES = 100_000_000
+PANDAS_PARTITIONS = 10
+PANDAS_COLUMNS = 4
 BULK_FILES = 50
 BULK_BYTES = 4 << 10
 CACHE = {"goosefs.worker.tieredstore.level0.dirs.quota": "2GB"}
@@ -179,6 +183,47 @@ def s3_paths(run: Run, is_down: bool) -> Iterator[Figure]:
         yield Figure(what, measured, f"at least {target}×", ratio >= target)
 
 
+def pandas(run: Run) -> Iterator[Figure]:
+    rng = random.Random(0)
+    # Random numbers do not compress.
+    rows = run.scaled(PANDAS_BYTES) // PANDAS_PARTITIONS // PANDAS_COLUMNS // 8
+    objects = {}
+    for day in range(PANDAS_PARTITIONS):
+        columns = {f"c{number}": [rng.random() for _ in range(rows)] for number in range(PANDAS_COLUMNS)}
+        output = io.BytesIO()
+        pyarrow.parquet.write_table(pyarrow.table(columns), output, use_dictionary=False)
+        objects[f"table/day={day}/0.parquet"] = output.getvalue()
+        path = run.directory / f"table/day={day}/0.parquet"
+        path.parent.mkdir(parents=True)
+        path.write_bytes(output.getvalue())
+    cluster = warm_cluster(run, objects)
+    script = Path(__file__).with_name("pandas_client.py")
+    variables = job_variables(cluster.address, run.remote.endpoint) | {"PYTHONPATH": str(stage())}
+    traffic = {}
+
+    def contender(name: str, *launcher: str) -> Callable[[], float]:
+        python = extras.environment("frames") / "python"
+        driver = Driver([python, "-P", *launcher, script, f"s3://{run.bucket.name}", run.directory], variables)
+        run.cleanup.callback(driver.close)
+
+        def measure() -> float:
+            run.remote.take_traffic()
+            elapsed = driver.run("read", "table")
+            traffic[name] = run.remote.take_traffic()
+            return elapsed
+
+        return measure
+
+    contenders = {"direct": contender("direct"), "warm": contender("warm", "-m", "goosefs_io", "run")}
+    seconds = median_seconds(run, contenders)
+    what = f"pandas.read_parquet of {sum(map(len, objects.values())) / 1e6:.0f} MB in {PANDAS_PARTITIONS} partitions"
+    for name, elapsed in seconds.items():
+        store = f"{traffic[name].total_requests} requests, {traffic[name].down_bytes / 1e6:.1f} MB"
+        yield Figure(f"{what}, {name}", f"{elapsed * 1000:,.0f} ms, {store}")
+    ratio = seconds["warm"] / seconds["direct"]
+    yield Figure("pandas.read_parquet, time against the store", f"{ratio:.2f}×", "at most 0.5×", ratio <= 0.5)
+
+
 def bulk(run: Run) -> Iterator[Figure]:
     files = originals(run, "tree", BULK_FILES, BULK_BYTES)
     cluster = run.cluster()
@@ -214,6 +259,7 @@ if __name__ == "__main__":
             "parquet": parquet,
             "s3-warm": functools.partial(s3_paths, is_down=False),
             "s3-down": functools.partial(s3_paths, is_down=True),
+            "pandas": pandas,
             "bulk": bulk,
         }
     )

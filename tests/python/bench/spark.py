@@ -30,8 +30,9 @@ ETL = """
     SELECT o_custkey, year(o_orderdate) AS year, count(*) AS items, sum(l_extendedprice) AS gross
     FROM lineitem JOIN orders ON l_orderkey = o_orderkey WHERE l_returnflag = 'R' GROUP BY 1, 2"""
 # The queries of each workload, and its warm target as a fraction of the direct time.
-WORKLOADS = {"TPC-H": (list(QUERIES.values()), 0.71), "ETL": ([ETL], 0.71), "scan": ([SCAN], 0.5)}
+WORKLOADS = {"TPC-H": (list(QUERIES.values()), 0.4), "ETL": ([ETL], 0.71), "scan": ([SCAN], 0.5)}
 OVERHEAD_TARGET = 1.1
+COLD_SCAN_TARGET = 1.05
 
 SMALL_FILES = 2000
 SMALL_FILES_REQUESTS_TARGET = 100
@@ -46,10 +47,14 @@ def queries(scheme: str, names: list[str], run: Run) -> Iterator[Figure]:
             warehouse.warm_up(query, save=query == ETL)
         rounds = [one_round(warehouse, workload) for _ in range(run.rounds)]
         yield Figure(f"{scheme}, {name}, direct", describe([modes["direct"] for modes in rounds]))
-        for mode, target in {"cold": OVERHEAD_TARGET, "warm": warm_target, "cluster down": OVERHEAD_TARGET}.items():
+        cold_target = COLD_SCAN_TARGET if name == "scan" else OVERHEAD_TARGET
+        for mode, target in {"cold": cold_target, "warm": warm_target, "cluster down": OVERHEAD_TARGET}.items():
             ratio = statistics.median(seconds(modes[mode]) / seconds(modes["direct"]) for modes in rounds)
             measured = f"{ratio:.2f}× the time; {describe([modes[mode] for modes in rounds])}"
             yield Figure(f"{scheme}, {name}, {mode}", measured, f"≤ {target}×", ratio <= target)
+        if name == "TPC-H":
+            fetched = max(sum(sample.traffic.down_bytes for sample in modes["warm"]) for modes in rounds) / 1e6
+            yield Figure(f"{scheme}, {name}, warm, from the store", f"{fetched:.1f} MB", "no data", fetched < 0.05)
 
 
 def one_round(warehouse: Warehouse, workload: list[str]) -> dict[str, list[Sample]]:
