@@ -222,8 +222,7 @@ fn a_throttling_store_gets_the_requests_that_it_allows() {
             controller.update(&sample);
             sample
         };
-        (0..10).for_each(|_| drop(step()));
-        let samples: Vec<Sample> = (0..60).map(|_| step()).collect();
+        let samples: Vec<Sample> = (0..70).map(|_| step()).skip(10).collect();
         let responses: u32 = samples.iter().map(|sample| sample.responses).sum();
         let throttles: u32 = samples.iter().map(|sample| sample.throttles).sum();
         assert!(responses >= allowed * 54 && throttles < responses / 10, "{responses} and {throttles} of {allowed}");
