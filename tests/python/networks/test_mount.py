@@ -61,7 +61,7 @@ def test_an_upload_completes_if_the_store_kept_the_first_attempt_at_a_part(
 
 # The slower connections keep the CPU from limiting the rate on a busy machine.
 @pytest.mark.parametrize(
-    "rates, size", [({"connection_bytes_per_s": 1_000_000}, 256 * MIB), full({}, 1024 * MIB)], ids=["slower", "default"]
+    "rates, size", [({"connection_bytes_per_s": 500_000}, 256 * MIB), full({}, 1024 * MIB)], ids=["slower", "default"]
 )
 def test_a_cold_large_file_gets_more_than_16_connections(start_remote, mount_bucket, spawn, bucket, rates, size):
     put_in_parts(bucket, "file", content(size))
