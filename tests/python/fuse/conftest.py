@@ -67,7 +67,8 @@ def master_calls(cluster):
         page = eventually(lambda: get(cluster.ports["web"], "/metrics/prometheus"))
         found = collections.Counter()
         for method, count in re.findall(r'^goosefs_master_request_seconds_count{method="(\w+)".* (\d+)$', page, re.M):
-            if not re.search("Renew|KeepAlive|Heartbeat|GetWorkerInfoList|ListMasters", method):
+            # Every mount on the host sends MasterInfo when a concurrent test asks for the mounts' statistics.
+            if not re.search("Renew|KeepAlive|Heartbeat|GetWorkerInfoList|ListMasters|^MasterInfo", method):
                 found[method] += int(count)
         return found
 
