@@ -20,9 +20,12 @@ POLL_SECONDS = 0.02
 _objects: PerProcess[weakref.WeakValueDictionary[int, object]] = PerProcess(weakref.WeakValueDictionary)
 _calling_threads: PerProcess[set[int]] = PerProcess(set)
 _last_call = 0.0
+_has_tracked = False
 
 
 def track(value: object) -> None:
+    global _has_tracked
+    _has_tracked = True
     _objects.get()[id(value)] = value
 
 
@@ -41,7 +44,7 @@ def call() -> Iterator[None]:
 @atexit.register
 def _wait_for_arrow() -> None:
     started = time.monotonic()
-    is_busy = True
+    is_busy = _has_tracked
     while is_busy and time.monotonic() < started + WAIT_SECONDS_MAX:
         is_recent = time.monotonic() < max(started, _last_call) + IDLE_SECONDS
         is_busy = bool(_calling_threads.get() or (_objects.get() and is_recent))

@@ -126,6 +126,12 @@ def test_a_program_exits_normally_right_after_a_read(s3_variables, bucket, table
             assert scenarios.finish(process) == ""
 
 
+def test_a_program_that_has_wrapped_nothing_exits_without_a_pause():
+    code = "import time, goosefs_io.arrow; time.sleep = print"
+    with scenarios.launch([sys.executable, "-c", code], {}) as process:
+        assert scenarios.finish(process) == ""
+
+
 @pytest.mark.own_cluster
 def test_an_open_file_outlives_a_dead_cache_but_mixes_no_versions(start_arrow_job, cluster, bucket):
     bucket.put_many({"stays": b"content", "replaced": b"old"})
