@@ -174,6 +174,14 @@ def test_an_open_file_has_the_size_and_the_blocks_that_s3fs_gives_it(start_job, 
     assert job("file.read()") == (3 * LARGE)[10:]
 
 
+def test_an_open_file_keeps_its_cached_version_when_the_object_is_replaced(start_job, cluster, bucket, proxy):
+    warm(cluster, bucket, proxy)
+    job = start_job()
+    assert job("(file := fs.open('@/large')).size") == len(LARGE)
+    bucket.put("large", b"replaced")
+    assert job("file.read()") == LARGE
+
+
 def test_a_refused_read_has_the_error_of_s3fs(start_job, cluster, bucket, proxy, tmp_path):
     warm(cluster, bucket, proxy)
     job = start_job()

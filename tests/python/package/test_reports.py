@@ -2,6 +2,7 @@
 
 import contextlib
 import subprocess
+import sys
 
 import pytest
 
@@ -97,6 +98,24 @@ assert s3fs.S3FileSystem is original
 {READ.format(url=url)}
 """
     assert "is not accelerated, because its _open has" in output_of([s3_python, "-c", code], s3_variables)
+
+
+def test_a_pyarrow_with_another_interface_is_left_alone(s3_variables, url):
+    code = f"""
+import abc, pyarrow.fs
+
+class Newer(pyarrow.fs.FileSystemHandler):
+    @abc.abstractmethod
+    def novelty(self): ...
+
+pyarrow.fs.FileSystemHandler = Newer
+import goosefs_io.arrow
+
+store = pyarrow.fs.S3FileSystem(endpoint_override='{s3_variables["AWS_ENDPOINT_URL"]}', region='us-east-1')
+assert goosefs_io.arrow.accelerated(store) is store
+assert store.open_input_file('{url.removeprefix("s3://")}').read() == b'data'
+"""
+    assert output_of([sys.executable, "-c", code], s3_variables).count("is not accelerated, because") == 1
 
 
 @pytest.mark.full

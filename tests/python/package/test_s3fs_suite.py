@@ -17,8 +17,11 @@ MODULES = ["test_s3fs.py", "test_mapping.py"]
 EXCLUDED = {
     "test_invalidate_cache": "needs pytest-asyncio",
     "test_list_versions_many": "slow, and reads nothing",
+    "test_raise_exception_when_file_has_changed": "an intended difference: the cache still has the opened version",
 }
 SECONDS_MAX = 1500
+# A slower test prints its stacks. `test_seek_reads` is slow, because moto reads all of its 175 MB for each range.
+TEST_SECONDS = 120
 
 
 @pytest.fixture
@@ -50,6 +53,7 @@ def test_s3fs_passes_its_own_suite(suite, s3_python, start_local, tmp_path):
         variables |= {"PYTHONPATH": f"{suite.parents[1]}:{dependencies}", "TMPDIR": str(tmp_path)}
         selection = " and ".join(f"not {name}" for name in EXCLUDED)
         flags = ["--quiet", "--tb=short", "-p", "s3fs_suite", "-p", "no:cacheprovider", "-k", selection]
+        flags += ["-o", f"faulthandler_timeout={TEST_SECONDS}"]
         command = [sys.executable, "-B", "-m", "pytest", *flags, *(suite / name for name in MODULES)]
         with scenarios.launch(command, variables) as process:
             output, _ = process.communicate(timeout=SECONDS_MAX)
