@@ -80,6 +80,8 @@ pub use proto::admin::{FailedPersist, FailedPersistsResponse as FailedPersists, 
 pub use proto::admin::{Inconsistency, SyncPoint, TtlAction, TtlRule};
 pub use proto::admin::{Leftover, TreeOperation};
 pub use proto::admin::{SavingsResponse as Savings, SavingsRow};
+#[doc(hidden)]
+pub use read::Integrity;
 pub use read::fallback::StoreAccess;
 pub use read::{ReadRetry, Reader};
 pub use rpc::security::{

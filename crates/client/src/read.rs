@@ -11,6 +11,7 @@ pub(crate) mod fallback_usage;
 pub(crate) mod grants;
 mod hedge;
 pub(crate) mod hints;
+mod integrity;
 pub(crate) mod latency;
 mod locality;
 mod long_lived;
@@ -24,6 +25,7 @@ mod sequential;
 mod throughput;
 
 pub(crate) use hedge::Hedges;
+pub use integrity::Integrity;
 pub use reader::Reader;
 pub use retry::ReadRetry;
 
@@ -52,6 +54,7 @@ struct Generation {
     end: Option<u64>,
     cursor: Cursor,
     copies: Copies,
+    integrity: Integrity,
     /// The leases of recent positioned reads, least recently used first.
     leases: Mutex<Vec<Arc<FdLease>>>,
 }
@@ -82,6 +85,7 @@ impl FileSystem {
             end: None,
             cursor: Cursor::default(),
             copies: Copies::default(),
+            integrity: Integrity::default(),
             leases: Mutex::default(),
         })
     }

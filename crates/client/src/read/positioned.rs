@@ -26,6 +26,7 @@ impl Generation {
     /// See [`crate::Reader::read_at`].
     pub(super) async fn read_at(&self, offset: u64, length: u64) -> Result<Bytes> {
         self.check_offset(offset)?;
+        self.integrity.check(&self.status)?;
         let end = offset.saturating_add(length).min(self.status.length);
         self.fs.shared.hints.files.record_read(end - offset);
         let parts: Vec<BlockRange> = plan::block_ranges(&self.status.blocks, offset, end).collect();

@@ -1,8 +1,9 @@
 //! The public reader. It follows an object that was overwritten in the under store, as long as the
 //! caller cannot end up with a mix of two versions.
 
-use super::Generation;
 use super::copies::Copies;
+use super::selector::is_store_corruption;
+use super::{Generation, Integrity};
 use crate::{Error, FileStatus, FileSystem, Result};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -18,6 +19,8 @@ use types::GfsPath;
 /// the new version. It does not switch to a different length once the caller has seen the old one, through
 /// [`Reader::status`] or [`FileSystem::open_status`]: offsets derived from it would silently return the wrong
 /// bytes. That read fails with an error for which [`Error::is_stale`] is true; open the file again.
+///
+/// If a download does not match the store's checksum after the reader has returned data, all further reads fail.
 pub struct Reader {
     opened: Generation,
     /// This is set once: to `None` by the first read that succeeds, or to the newer version that a read has found.
@@ -82,6 +85,13 @@ impl Reader {
         self
     }
 
+    /// Makes this reader fail together with the others that share `integrity`.
+    #[doc(hidden)]
+    pub fn with_integrity(mut self, integrity: Integrity) -> Reader {
+        self.current_mut().integrity = integrity;
+        self
+    }
+
     /// Returns the offset of the next sequential read.
     pub fn position(&self) -> u64 {
         self.current().cursor.position
@@ -138,6 +148,15 @@ impl Reader {
     /// Decides the version from the outcome of a read, unless it `was_settled` before that read started.
     /// Returns None if the read must be repeated on the new version, which happens at most once.
     async fn settle<T>(&self, was_settled: bool, outcome: Result<T>) -> Result<Option<T>> {
+        let Generation { integrity, status, .. } = self.current();
+        match &outcome {
+            Ok(_) => {
+                integrity.check(status)?;
+                integrity.record_delivery();
+            }
+            Err(error) if is_store_corruption(error) => integrity.record_mismatch(&error.to_string()),
+            Err(_) => {}
+        }
         match outcome {
             outcome if was_settled => outcome.map(Some),
             Ok(value) => Ok(self.replacement.get_or_init(|| None).is_none().then_some(value)),
@@ -162,6 +181,10 @@ impl Reader {
     pub(crate) fn without_retries(mut self) -> Reader {
         self.current_mut().fs.read_retry_time = Duration::ZERO;
         self
+    }
+
+    pub(crate) fn integrity(&self) -> Integrity {
+        self.current().integrity.clone()
     }
 
     pub(crate) fn copies(&self) -> Copies {

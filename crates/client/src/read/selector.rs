@@ -130,9 +130,12 @@ impl<'a> Selector<'a> {
                 Winner::Worker(Err(status)) => (Error::refused("read", self.path(), &status), status),
             };
             // The data as a whole did not match the under store's checksum, so the earlier chunks are invalid too.
-            if rpc::invalidates_sent_data(&status) && (progress.holds_data || !starts_stream) {
-                progress.is_invalidated = true;
-                return Err(error);
+            if rpc::invalidates_sent_data(&status) {
+                self.file.integrity.record_mismatch(status.message());
+                if progress.holds_data || !starts_stream || self.file.integrity.is_violated() {
+                    progress.is_invalidated = true;
+                    return Err(error);
+                }
             }
             self.file.fs.shared.workers.record_failure(&source.worker, source.stream.connection(), &status);
             if rpc::is_server_response(&status) && error.kind().is_transient() {

@@ -5,7 +5,7 @@ use super::slice;
 use crate::read::copies::Copies;
 use crate::read::dense::DenseDetector;
 use crate::units::length_of;
-use crate::{Reader, Result};
+use crate::{Integrity, Reader, Result};
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -64,6 +64,7 @@ pub struct StreamReadAhead {
     window: Option<Window>,
     dense: Option<DenseDetector>,
     copies: Copies,
+    integrity: Integrity,
 }
 
 struct Window {
@@ -89,16 +90,22 @@ impl StreamReadAhead {
             window: None,
             dense,
             copies: reader.copies(),
+            integrity: reader.integrity(),
         }
     }
 
     /// Returns `range` in parts, or `None` if the caller must use a positioned read because no stream covers the range
     /// or the stream has failed. `open` supplies the reader for a new stream, and is the only source of errors.
+    /// After a checksum mismatch, the positioned read fails too, if it uses the reader that was given to [`Self::new`].
     pub async fn read(
         &mut self,
         range: &Range<u64>,
         open: impl FnOnce() -> Result<Reader>,
     ) -> Result<Option<Vec<Bytes>>> {
+        if self.integrity.is_violated() {
+            self.window = None;
+            return Ok(None);
+        }
         let policy = self.policy_for(range);
         let slack_bytes = policy.chunk_bytes;
         let covers = |window: &Window| (window.span.start..=window.span.end + slack_bytes).contains(&range.start);
@@ -109,7 +116,7 @@ impl StreamReadAhead {
             self.window = None;
             // The positioned read that follows a failure does the waiting.
             let reader = open()?.without_retries().with_copies(self.copies.clone());
-            self.window = self.start(reader, range.start);
+            self.window = self.start(reader.with_integrity(self.integrity.clone()), range.start);
         }
         let Some(window) = self.window.as_mut().filter(|window| covers(window)) else { return Ok(None) };
         let parts = window.read(range, slack_bytes).await;
