@@ -158,7 +158,7 @@ pub async fn run(from: Location, to: Location, options: CopyOptions, context: &C
     let fs = context.connect_at(&goosefs_paths).await?.with_read_retries();
     let mut sources: Vec<Location> = match &from {
         Location::Goose(path) => {
-            wildcard::existing(&fs, path).await?.into_iter().map(|path| Location::Goose(path.into())).collect()
+            wildcard::existing_in_store(&fs, path).await?.into_iter().map(|path| Location::Goose(path.into())).collect()
         }
         Location::Local(path) => wildcard::local(path)?.into_iter().map(Location::Local).collect(),
     };
@@ -200,7 +200,7 @@ async fn copy_source(
     context: &Context,
 ) -> anyhow::Result<CopyStats> {
     let umask = roles::umask(&context.settings)?;
-    let plan = plan(&fs, &from, &to, options.recursive).await?;
+    let plan = plan(&fs, &from, options.recursive).await?;
     let is_tree = !plan.directories.is_empty();
     if !is_tree && to.has_trailing_slash() && !is_directory(&fs, &to).await? {
         make_directories(&fs, &to, &[PlannedDirectory { relative_path: Vec::new(), mode: 0o777 }], umask).await?;
@@ -233,9 +233,9 @@ fn copy_key(fs: &FileSystem, from: &Location, to: &Location) -> String {
     format!("{cluster} {} {from} {to}", config.user)
 }
 
-async fn plan(fs: &FileSystem, from: &Location, to: &Location, recursive: bool) -> anyhow::Result<Plan> {
+async fn plan(fs: &FileSystem, from: &Location, recursive: bool) -> anyhow::Result<Plan> {
     let plan = match from {
-        Location::Goose(path) => plan_goose(fs, &path.path, matches!(to, Location::Goose(_))).await?,
+        Location::Goose(path) => plan_goose(fs, &path.path).await?,
         Location::Local(path) => {
             let path = path.clone();
             tokio::task::spawn_blocking(move || plan_local(&path)).await??
@@ -247,17 +247,17 @@ async fn plan(fs: &FileSystem, from: &Location, to: &Location, recursive: bool) 
     Ok(plan)
 }
 
-/// Plans a copy from GooseFS. `writes_to_store` means that the copy goes to an under store, so the metadata is
-/// refreshed first to avoid copying an outdated cached version.
-async fn plan_goose(fs: &FileSystem, root: &GfsPath, writes_to_store: bool) -> anyhow::Result<Plan> {
-    let (status, acl) = fs.status_with_acl(root, writes_to_store.then_some(Freshness::NOW)).await?;
+/// Plans a copy from GooseFS. It rechecks a file by a lookup and a tree by its listing, because the user may delete the
+/// source next, and a copy of an outdated version would then lose the current one.
+async fn plan_goose(fs: &FileSystem, root: &GfsPath) -> anyhow::Result<Plan> {
+    let (status, acl) = fs.status_with_acl(root, Some(Freshness::NOW)).await?;
     let mut plan = Plan { directories: Vec::new(), files: Vec::new() };
     if status.folder {
         plan.directories
             .push(PlannedDirectory { relative_path: Vec::new(), mode: modes::of_copy(status.mode, &acl, true) });
     }
     let bar = progress::counter("planned");
-    let fresh_since = (writes_to_store && status.folder).then(Instant::now);
+    let fresh_since = status.folder.then(Instant::now);
     let mut entries = walk::with_acls(fs, root.clone(), fresh_since, walk::OnVanished::Fail);
     while let Some((status, acl)) = entries.try_next().await? {
         let relative_path = status.path.below(root).context("a listing returned a path outside its directory")?;

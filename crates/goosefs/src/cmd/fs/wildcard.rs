@@ -6,7 +6,7 @@
 
 use crate::cmd::PathArg;
 use anyhow::bail;
-use client::{FileStatus, FileSystem};
+use client::{FileStatus, FileSystem, Freshness};
 use futures::TryStreamExt;
 use glob::Pattern;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,12 @@ use types::{GfsPath, Name};
 
 /// Expands an argument that names existing paths. The result is sorted and never empty.
 pub async fn existing(fs: &FileSystem, argument: &PathArg) -> client::Result<Vec<GfsPath>> {
-    expand(fs, &argument.path, argument.trailing_slash).await
+    expand(fs, &argument.path, argument.trailing_slash, None).await
+}
+
+/// Like [`existing`], but matches the names that the under store has now.
+pub async fn existing_in_store(fs: &FileSystem, argument: &PathArg) -> client::Result<Vec<GfsPath>> {
+    expand(fs, &argument.path, argument.trailing_slash, Some(Freshness::CURRENT)).await
 }
 
 /// Returns whether a name is a commit marker or table metadata by Hadoop's convention, such as `_SUCCESS`. Copies and
@@ -30,12 +35,12 @@ pub async fn to_create(fs: &FileSystem, path: &GfsPath) -> anyhow::Result<Vec<Gf
         return Ok(vec![path.clone()]);
     };
     let rest = path.below(&base).expect("base is an ancestor");
-    expand(fs, &base, true).await?.iter().map(|parent| Ok(GfsPath::parse(&format!("{parent}/{rest}"))?)).collect()
+    expand(fs, &base, true, None).await?.iter().map(|parent| Ok(GfsPath::parse(&format!("{parent}/{rest}"))?)).collect()
 }
 
 /// Expands the destination of a copy or move. It must be unique, and a directory if there are several sources.
 pub async fn destination(fs: &FileSystem, path: &GfsPath, source_count: usize) -> anyhow::Result<GfsPath> {
-    let mut matches = expand(fs, path, true).await?;
+    let mut matches = expand(fs, path, true, None).await?;
     if matches[0] == *path {
         matches = to_create(fs, path).await?;
     }
@@ -59,7 +64,13 @@ pub fn local(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
     Ok(if matches.is_empty() { vec![path.to_owned()] } else { matches })
 }
 
-async fn expand(fs: &FileSystem, path: &GfsPath, directories_only: bool) -> client::Result<Vec<GfsPath>> {
+/// `freshness` applies to the listings. `None` uses the configured one.
+async fn expand(
+    fs: &FileSystem,
+    path: &GfsPath,
+    directories_only: bool,
+    freshness: Option<Freshness>,
+) -> client::Result<Vec<GfsPath>> {
     if path.names().all(|name| pattern(name).is_none()) {
         return Ok(vec![path.clone()]);
     }
@@ -67,7 +78,7 @@ async fn expand(fs: &FileSystem, path: &GfsPath, directories_only: bool) -> clie
     for (name, prefix) in path.levels() {
         let accepts_files = prefix == *path && !directories_only;
         for parent in std::mem::take(&mut matches) {
-            matches.extend(children(fs, &parent, &name, accepts_files).await?);
+            matches.extend(children(fs, &parent, &name, accepts_files, freshness).await?);
         }
     }
     matches.sort();
@@ -75,7 +86,13 @@ async fn expand(fs: &FileSystem, path: &GfsPath, directories_only: bool) -> clie
 }
 
 /// Returns the child of `parent` called `name`, or else the children that match it.
-async fn children(fs: &FileSystem, parent: &GfsPath, name: &Name, accepts_files: bool) -> client::Result<Vec<GfsPath>> {
+async fn children(
+    fs: &FileSystem,
+    parent: &GfsPath,
+    name: &Name,
+    accepts_files: bool,
+    freshness: Option<Freshness>,
+) -> client::Result<Vec<GfsPath>> {
     let accept = |status: FileStatus| (status.folder || accepts_files).then_some(status.path);
     if let Ok(literal) = parent.join(name)
         && let Some(status) = fs.find(&literal).await?
@@ -83,8 +100,9 @@ async fn children(fs: &FileSystem, parent: &GfsPath, name: &Name, accepts_files:
         return Ok(accept(status).into_iter().collect());
     }
     let Some(pattern) = pattern(name.as_str()) else { return Ok(Vec::new()) };
-    let matching = |status| std::future::ready(Ok(accept(status).filter(|path| pattern.matches(path.file_name()))));
-    fs.list(parent).await?.try_filter_map(matching).try_collect().await
+    let matching =
+        |(status, _)| std::future::ready(Ok(accept(status).filter(|path| pattern.matches(path.file_name()))));
+    fs.list_with_acls(parent, freshness).await?.try_filter_map(matching).try_collect().await
 }
 
 /// Returns `None` for a name without wildcards, or with an unclosed `[`.
