@@ -43,7 +43,10 @@ def test_a_rename_copies_in_parallel_and_publishes_the_marker_last(bucket, proxy
         assert move.poll() is None
         assert bucket.keys("out/_") == []
     assert move.wait(60) == 0
-    assert len(proxy.requests()) <= 2.2 * 201
+    # The listings of an unknown store may lag, so each copy is looked up before its source is deleted.
+    checks = proxy.requests("HeadObject", "out/?*", lambda request: request.status == 200)
+    assert len(checks) == 201
+    assert len(proxy.requests()) - len(checks) <= 2.2 * 201
     assert bucket.contents() == job_output("out", 200)
 
 

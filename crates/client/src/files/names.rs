@@ -3,6 +3,7 @@
 use super::operation::Request;
 use super::{Entry, FileError, Files, Result};
 use crate::{MakeDirectory, Remove};
+use futures::future::BoxFuture;
 use proto::admin::{
     MakeDirectoryRequest, MakeSymlinkRequest, RemoveEntryRequest, RenameEntryRequest, StagingDirectoryRequest,
 };
@@ -70,7 +71,20 @@ impl Files {
     /// Errors: `AlreadyExists`, `CrossMount`, `IntoItself`, `MountRoot`, `Incomplete`, `ReadOnly`; when replacing,
     /// also `IsDirectory`, `NotDirectory` and `NotEmpty`.
     pub async fn rename(&self, from: &GfsPath, to: &GfsPath, existing: Existing) -> Result<()> {
-        let (operation, subject) = (self.operation_id(Request::Rename), format!("{from} to {to}"));
+        self.rename_unless(from, to, existing, Box::pin(std::future::pending())).await
+    }
+
+    /// Like [`Files::rename`], but asks the leader to stop the rename once `stop` has completed. The rename then fails
+    /// and removes its copies, unless it was committed already. Dropping a rename stops it only after a grace period.
+    pub async fn rename_unless(
+        &self,
+        from: &GfsPath,
+        to: &GfsPath,
+        existing: Existing,
+        stop: BoxFuture<'_, ()>,
+    ) -> Result<()> {
+        let operation = self.operation_id(Request::Rename);
+        let subject = format!("{from} to {to}");
         let request = RenameEntryRequest {
             operation: Some(operation_id::to_admin(operation)),
             path: from.to_string(),
@@ -78,7 +92,15 @@ impl Files {
             replace: existing == Existing::Replace,
             persist: self.fs.config().persist_on_rename,
         };
-        let response = self.fs.call_while_progressing("rename", &subject, request, |id| id == operation).await?;
+        let stopping = async {
+            stop.await;
+            Box::pin(self.fs.request_stop(&subject, operation)).await
+        };
+        let response = tokio::select! {
+            biased;
+            response = self.fs.call_while_progressing("rename", &subject, request, |id| id == operation) => response?,
+            never = stopping => match never {},
+        };
         FileError::check("rename", &subject, response.failure)
     }
 

@@ -2,12 +2,14 @@
 
 use crate::{Error, FileSystem, Result};
 use proto::Unary;
-use proto::admin::{Leftover, ListLeftoversRequest, ListTreeOperationsRequest, TreeOperation};
+use proto::admin::{Leftover, ListLeftoversRequest, ListTreeOperationsRequest, StopRenameRequest, TreeOperation};
 use proto::convert::operation_id;
+use std::convert::Infallible;
 use std::time::Duration;
 use types::{OperationId, Reason};
 
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(2);
+const STOP_INTERVAL: Duration = Duration::from_secs(1);
 
 impl FileSystem {
     /// Lists this user's running renames and deletes, oldest first. A superuser gets those of all users.
@@ -18,6 +20,17 @@ impl FileSystem {
     /// Lists the objects that renames and deletes have left in under stores. Errors: Denied except for superusers.
     pub async fn leftovers(&self) -> Result<Vec<Leftover>> {
         Ok(self.shared.master.call("list", "leftover objects", ListLeftoversRequest {}).await?.leftovers)
+    }
+
+    /// Asks the leader to stop a rename. Repeats that until it is dropped, because a new leader does not know of it.
+    pub(crate) async fn request_stop(&self, subject: &str, operation: OperationId) -> Infallible {
+        let request = StopRenameRequest { operation: Some(operation_id::to_admin(operation)) };
+        loop {
+            if let Err(error) = self.shared.master.call("stop the rename of", subject, request).await {
+                tracing::debug!(%error, "cannot stop a rename");
+            }
+            tokio::time::sleep(STOP_INTERVAL).await;
+        }
     }
 
     /// Sends a request, and repeats it past the RPC timeout for as long as its operations make progress. `is_own`

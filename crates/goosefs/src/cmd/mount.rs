@@ -11,6 +11,7 @@ mod private_settings;
 mod recovery;
 mod state;
 mod store;
+mod unfinished;
 
 pub use certificates::CLUSTER_NAME;
 

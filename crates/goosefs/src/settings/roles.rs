@@ -92,6 +92,7 @@ pub fn master(settings: &Settings) -> Result<MasterConfig, Error> {
         work_dir: settings.path("goosefs.work.dir").join("master"),
         backup_dir: settings.word("goosefs.master.backup.directory"),
         level_hold: if_set(settings, "goosefs.feature.level.hold", small),
+        holds_store_changes: false,
         key_file: settings.path("goosefs.security.secret.key.file"),
         root_ufs,
         root_properties,

@@ -113,6 +113,9 @@ impl Core {
     /// Proposes the next attempt, unless the intent has to wait.
     fn begin_attempt(&mut self, now: Now, id: IntentId) {
         let Some(intent) = self.namespace.intent(id) else { return self.intents.closed(id) };
+        if self.shared.holds_store_changes() {
+            return;
+        }
         let may_be_upgraded = !self.has_ufs_safety() && !self.has_member_below(LEVEL_UFS_SAFETY);
         let Some(run) = self.intents.runs.get_mut(&id) else { return };
         if let Some(key) = unversioned_key(intent)

@@ -28,6 +28,9 @@ struct Run {
     failures: u32,
     last_error: Option<TaskError>,
     without_caller_since: Option<Monotonic>,
+    /// The result that would commit a rename whose caller has left. It is journaled when the caller returns or the
+    /// rename stops.
+    last_copies: Option<TreeStep>,
 }
 
 /// The tree operations that this leader drives.
@@ -98,7 +101,12 @@ impl Core {
 
     /// Starts the next step if it may run now.
     pub(super) fn drive_tree(&mut self, now: Now, id: IntentId) {
-        let has_caller = self.has_caller(id);
+        if self.shared.holds_store_changes() {
+            return;
+        }
+        let has_caller = self.is_wanted(id);
+        let is_stopped = self.is_stopped(id);
+        let level = self.namespace.counters().rules;
         let Some((intent, tree)) = tree_of(&self.namespace, id) else { return };
         let Some(run) = self.trees.runs.get_mut(&id).filter(|run| !run.is_busy && now.mono >= run.not_before) else {
             return;
@@ -106,12 +114,17 @@ impl Core {
         let is_listing = matches!(tree.phase, TreePhase::Listing { .. });
         let is_retry = run.is_in_doubt && !is_listing;
         if !has_caller && tree.needs_caller() && !is_retry {
-            if now.mono - *run.without_caller_since.get_or_insert(now.mono) >= CALLER_GRACE {
-                self.journal_step(now, id, TreeStep::Stop, Some(caller_disconnected()));
+            if is_stopped || now.mono - *run.without_caller_since.get_or_insert(now.mono) >= CALLER_GRACE {
+                let step = run.last_copies.take().unwrap_or(TreeStep::Stop);
+                let failure = if is_stopped { stopped_by_caller(level) } else { caller_disconnected() };
+                self.journal_step(now, id, step, Some(failure));
             }
             return;
         }
         run.without_caller_since = None;
+        if let Some(step) = run.last_copies.take() {
+            return self.journal_step(now, id, step, None);
+        }
         if matches!(tree.phase, TreePhase::Renewing { .. } | TreePhase::Pruning { .. }) {
             return self.journal_step(now, id, TreeStep::Continue, None);
         }
@@ -127,7 +140,8 @@ impl Core {
         let page = tree.current_page(&self.shared.state.latest(), id);
         match page {
             Ok(page) => {
-                let task = TreeTask { mount: intent.mount, tree: tree.clone(), page, is_retry, has_caller };
+                let Intent { mount, operation, .. } = *intent;
+                let task = TreeTask { mount, tree: tree.clone(), operation, page, is_retry, has_caller };
                 let task = self.start_ufs_task(UfsTask::Tree(Box::new(task)));
                 self.trees.tasks.insert(task, id);
                 self.trees.runs.entry(id).or_default().is_busy = true;
@@ -140,6 +154,23 @@ impl Core {
         }
     }
 
+    fn is_stopped(&self, id: IntentId) -> bool {
+        let stop_requests = &self.shared.stop_requests;
+        tree_of(&self.namespace, id).is_some_and(|(intent, tree)| stop_requests.contains(tree, intent.operation))
+    }
+
+    /// Returns whether a caller waits for the operation, and has not asked to stop it.
+    fn is_wanted(&self, id: IntentId) -> bool {
+        self.has_caller(id) && !self.is_stopped(id)
+    }
+
+    /// Returns whether `step` completes the copies of a rename that can still be rolled back.
+    fn would_commit(&self, id: IntentId, step: &TreeStep) -> bool {
+        let TreeStep::Copied { copies } = step else { return false };
+        let Some((_, tree)) = tree_of(&self.namespace, id) else { return false };
+        !tree.replaces() && tree.objects_done + copies.len() as u64 == tree.objects
+    }
+
     /// Returns whether the source is an incomplete file whose upload never reached its completion. An object at its key
     /// then belongs to another writer.
     fn was_never_uploaded(&self, tree: &TreeOperation) -> bool {
@@ -150,15 +181,21 @@ impl Core {
     }
 
     pub(super) fn tree_task_done(&mut self, now: Now, id: IntentId, result: Result<TaskOutput, TaskError>) {
-        let has_caller = self.has_caller(id);
+        let has_caller = self.is_wanted(id);
         let level = self.namespace.counters().rules;
+        let would_commit = matches!(&result, Ok(TaskOutput::Tree(step, _)) if self.would_commit(id, step));
         let Some(run) = self.trees.runs.get_mut(&id) else { return };
         let failures = run.failures + 1;
+        let was_in_doubt = run.is_in_doubt;
         *run = Run::default();
         match result {
             // The caller's request may have returned before the store produced this listing, so the listing is
             // discarded.
             Ok(TaskOutput::Tree(TreeStep::Listed { .. }, _)) if !has_caller => {}
+            // A repeated step does commit, because a rollback would have to keep the copies that it has adopted.
+            Ok(TaskOutput::Tree(step, _)) if would_commit && !has_caller && !was_in_doubt => {
+                run.last_copies = Some(step);
+            }
             Ok(TaskOutput::Tree(step, error)) => {
                 run.is_in_doubt = error.as_ref().is_some_and(TaskError::is_transient);
                 let failure = error.filter(|error| !error.is_transient()).map(|error| failure_of(error, level));
@@ -199,6 +236,12 @@ fn tree_of(namespace: &meta::Namespace, id: IntentId) -> Option<(&Intent, &TreeO
 fn caller_disconnected() -> TreeFailure {
     let message = "the operation was stopped because its client disconnected".to_owned();
     TreeFailure { cause: FailureCause::Interrupted, message }
+}
+
+/// Unlike a disconnection, this is final. The caller still waits for the outcome, and must not start again.
+fn stopped_by_caller(level: u32) -> TreeFailure {
+    let message = "the rename was stopped by its caller".to_owned();
+    TreeFailure { cause: FailureCause::refusal(level, Reason::Other), message }
 }
 
 fn failure_of(error: TaskError, level: u32) -> TreeFailure {

@@ -8,7 +8,8 @@ use meta::{Grant, Intent, TreePhase};
 use proto::admin::tree_operations_server::TreeOperations;
 use proto::admin::{
     GrantRequest, GrantResponse, Leftover, ListLeftoversRequest, ListLeftoversResponse, ListTreeOperationsRequest,
-    ListTreeOperationsResponse, RememberedRightsRequest, RememberedRightsResponse, TreeOperation,
+    ListTreeOperationsResponse, RememberedRightsRequest, RememberedRightsResponse, StopRenameRequest,
+    StopRenameResponse, TreeOperation,
 };
 use std::time::Duration;
 use tonic::{Request, Response, Status};
@@ -40,6 +41,17 @@ impl TreeOperations for Trees {
         let operations =
             intents.iter().filter(is_visible).filter_map(progress).chain(jobs).take(OPERATIONS_MAX).collect();
         Ok(Response::new(ListTreeOperationsResponse { operations }))
+    }
+
+    async fn stop_rename(&self, request: Request<StopRenameRequest>) -> Result<Response<StopRenameResponse>, Status> {
+        let requester = self.fs.caller(&*require_principal(&request)?);
+        // Only the leader drives renames, and a read fails on any other master.
+        self.fs.handle.read(|_| Ok(())).await?;
+        if let Some(operation) = request.into_inner().operation {
+            let operation = proto::convert::operation_id::from_admin(operation);
+            self.fs.handle.shared.stop_requests.record(&requester.user, operation);
+        }
+        Ok(Response::new(StopRenameResponse {}))
     }
 
     async fn list_leftovers(

@@ -118,6 +118,8 @@ pub struct MasterConfig {
     pub backup_dir: String,
     /// `goosefs.feature.level.hold`: the highest feature level that is adopted without an operator's command.
     pub level_hold: Option<u32>,
+    /// Whether the master changes no store until the program that embeds it has released it.
+    pub holds_store_changes: bool,
 
     /// `goosefs.master.mount.table.root.ufs`. It is recorded when the namespace is created, and must not change
     /// afterwards.
@@ -294,6 +296,7 @@ impl MasterConfig {
             key_file: "/none".into(),
             backup_dir: String::new(),
             level_hold: None,
+            holds_store_changes: false,
             root_ufs: "mem://root".into(),
             root_properties: BTreeMap::new(),
             root_secrets: BTreeMap::new(),

@@ -34,6 +34,7 @@ pub mod sessions;
 pub mod skipped_keys;
 pub mod staging;
 pub mod statistics;
+pub mod stop_requests;
 pub mod storage;
 pub mod store_changes;
 pub mod streams;
@@ -70,7 +71,7 @@ use sessions::SessionTable;
 use skipped_keys::SkippedKeys;
 use statistics::ScanStatus;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use store::Published;
 use store_changes::StoreChanges;
 use streams::Streams;
@@ -120,6 +121,9 @@ pub struct Shared {
     pub renames: Mutex<RecentRenames>,
     /// No open intent has a lower id. It is `u64::MAX` while none is open.
     pub oldest_intent: AtomicU64,
+    pub stop_requests: stop_requests::StopRequests,
+    /// Whether intents wait instead of running. It starts as [`MasterConfig::holds_store_changes`].
+    pub holds_store_changes: AtomicBool,
     pub statistics: Mutex<ScanStatus>,
     pub access_tracker: AccessTracker,
     pub expiry_guards: ExpiryGuards,
@@ -170,6 +174,8 @@ impl Shared {
             skipped_keys: Mutex::default(),
             renames: Mutex::default(),
             oldest_intent: AtomicU64::new(0),
+            stop_requests: stop_requests::StopRequests::default(),
+            holds_store_changes: AtomicBool::new(config.holds_store_changes),
             store_changes: Mutex::new(StoreChanges::new(applied)),
             statistics: Mutex::default(),
             access_tracker: AccessTracker::default(),
@@ -194,6 +200,10 @@ impl Shared {
     /// state is opened.
     pub fn counters(&self) -> Option<Arc<meta::Counters>> {
         self.counters.read().clone()
+    }
+
+    pub fn holds_store_changes(&self) -> bool {
+        self.holds_store_changes.load(Ordering::Acquire)
     }
 
     /// Returns the open intents. Unlike [`meta::intents`], it does not scan the tombstones of the older ones.

@@ -94,6 +94,7 @@ impl UfsTask {
 pub struct TreeTask {
     pub mount: MountId,
     pub tree: TreeOperation,
+    pub operation: Option<types::OperationId>,
     pub page: ManifestPage,
     /// Whether an earlier attempt at this step may have changed the store.
     pub is_retry: bool,

@@ -20,7 +20,7 @@ impl Stores {
     pub async fn abort_interrupted_copies_forever(&self) {
         let mut failures: u32 = 0;
         loop {
-            let is_done = self.abort_interrupted_copies().await;
+            let is_done = !self.shared.holds_store_changes() && self.abort_interrupted_copies().await;
             self.shared.sleep(if is_done { INTERVAL } else { BACKOFF.delay(failures) }).await;
             failures = if is_done { 0 } else { failures.saturating_add(1) };
         }

@@ -33,6 +33,7 @@ pub use master_shared::config::{ExpiryConfig, WalkConfig};
 pub use master_shared::error::Error;
 pub use master_ui::without_userinfo;
 pub use server::Master;
+pub use server::unfinished::UnfinishedChange;
 pub use store::{CacheConfig, Eviction};
 
 #[cfg(feature = "test-support")]

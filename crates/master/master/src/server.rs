@@ -5,6 +5,7 @@ mod log;
 pub mod membership;
 mod ports;
 pub mod state;
+pub mod unfinished;
 
 use futures::future::BoxFuture;
 use journal::{Boot, Node};

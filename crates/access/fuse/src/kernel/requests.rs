@@ -64,7 +64,7 @@ pub(crate) struct Interrupts(Mutex<HashMap<u64, Waiting>>);
 #[derive(Default)]
 struct Waiting {
     signal: CancellationToken,
-    is_abandoned: bool,
+    abandonment: CancellationToken,
 }
 
 /// What a request does, which decides how it can be interrupted.
@@ -96,7 +96,12 @@ impl Interrupts {
 
     /// Returns whether the caller has got `EINTR` already, and will never learn the result.
     pub fn is_abandoned(&self, caller: Caller) -> bool {
-        self.0.lock().get(&caller.request).is_some_and(|waiting| waiting.is_abandoned)
+        self.0.lock().get(&caller.request).is_some_and(|waiting| waiting.abandonment.is_cancelled())
+    }
+
+    /// Returns a token that is cancelled when [`Interrupts::is_abandoned`] becomes true.
+    pub fn abandonment(&self, caller: Caller) -> CancellationToken {
+        self.0.lock().entry(caller.request).or_default().abandonment.clone()
     }
 
     /// Returns false if the request is not waiting.
@@ -129,6 +134,6 @@ impl Interrupts {
                 _ => tokio::time::sleep(SIGNAL_CHECK_INTERVAL).await,
             }
         }
-        self.0.lock().entry(caller.request).or_default().is_abandoned = true;
+        self.abandonment(caller).cancel();
     }
 }

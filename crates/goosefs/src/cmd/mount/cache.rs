@@ -1,6 +1,6 @@
 //! The cache directory of a private cluster. It holds only copies, so the user may delete it at any time.
 
-use super::state::{self, State};
+use super::state;
 use crate::cmd::{format, place};
 use crate::settings::value;
 use anyhow::Context as _;
@@ -26,10 +26,10 @@ pub fn parent_directory(requested: Option<&Path>) -> anyhow::Result<PathBuf> {
     place::resolve(&caches.context("this account has no home directory; pass --cache-dir")?.join("goosefs"))
 }
 
-/// Returns the cache that belongs to `state`: the name of its directory, with its id as the extension.
-pub fn directory(parent: &Path, state: &State) -> PathBuf {
-    let name = state.directory.file_name().unwrap_or_default().display();
-    parent.join(format!("{name}.{:08x}", state.id >> 96))
+/// Returns the cache that belongs to a state directory: the name of that directory, with its id as the extension.
+pub fn directory_for(parent: &Path, state: &Path, id: u128) -> PathBuf {
+    let name = state.file_name().unwrap_or_default().display();
+    parent.join(format!("{name}.{:08x}", id >> 96))
 }
 
 /// Removes the caches of a deleted state directory of the same name. Blocks are useless without their metadata.

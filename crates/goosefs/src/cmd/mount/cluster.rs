@@ -3,7 +3,7 @@
 use super::mount_point::MountPoint;
 use super::state::{self, State};
 use super::store::Store;
-use super::{Args, cache, certificates, daemon_arguments, private_settings, recovery};
+use super::{Args, cache, certificates, daemon_arguments, private_settings, recovery, unfinished};
 use crate::cmd::cert::directory::Properties;
 use crate::cmd::fuse::{background, mount as fuse_mount};
 use crate::cmd::role::{self, DRAIN_TIMEOUT};
@@ -12,7 +12,7 @@ use crate::cmd::{CommandResult, Context, local};
 use crate::settings::Settings;
 use crate::{logging, output};
 use ::fuse::Options;
-use ::master::Master;
+use ::master::{Master, MasterConfig};
 use ::worker::{Env, Worker, WorkerConfig};
 use anyhow::{Context as _, bail};
 use rpc::{SystemClock, SystemEntropy};
@@ -31,6 +31,9 @@ struct PrivateCluster {
     report: StoreReport,
     state: State,
     cache: PathBuf,
+    copy: unfinished::Copy,
+    /// Lines for the user about the changes that the previous mount has left unfinished.
+    notices: String,
     /// The user's settings from `-D` and `-o`.
     flags: Properties,
     tls_settings: Properties,
@@ -49,7 +52,10 @@ pub fn run(args: &Args, settings: &Settings) -> CommandResult {
     let outcome = runtime.block_on(Box::pin(async {
         // The state directory stays locked until the exit, when the last task has let go of its files.
         let cluster = Box::leak(Box::new(PrivateCluster::prepare(args, settings, &mount_point).await?));
-        cluster.run_master(mount_point, args.store.cache_size).await
+        cluster.copy.remove();
+        let outcome = cluster.run_master(mount_point, args.store.cache_size).await;
+        cluster.copy.remove();
+        outcome
     }));
     runtime.shutdown_background();
     outcome
@@ -76,7 +82,8 @@ impl PrivateCluster {
         let report = store.inspect().await?;
 
         let state = State::open(&state_parent, &store, &mount_point.path)?;
-        let cache = cache::directory(&cache_parent, &state);
+        let cache = cache::directory_for(&cache_parent, &state.directory, state.id);
+        let copy = unfinished::Copy::of(&state, &cache_parent);
         mount_point.check_apart("the cache", &cache)?;
         let log = (!args.foreground).then(|| background::open_log(&state.directory)).transpose()?;
         match &log {
@@ -84,17 +91,39 @@ impl PrivateCluster {
             None => logging::start(LOG_FILTER, None, "fuse")?,
         }
         let tls_settings = certificates::issue(&state.directory)?;
-        Ok(PrivateCluster { store, report, state, cache, flags, tls_settings, mount_options, log })
+        let notices = String::new();
+        Ok(PrivateCluster { store, report, state, cache, copy, notices, flags, tls_settings, mount_options, log })
     }
 
-    async fn run_master(&self, mount_point: MountPoint, cache_bytes: Option<u64>) -> CommandResult {
+    fn configure(&self, cache_bytes: Option<u64>) -> anyhow::Result<local::Servers> {
         let flags = [self.flags.clone(), self.tls_settings.clone()].concat();
         let settings = private_settings::for_servers(flags, &self.state, &self.cache, cache_bytes)?;
-        let local::Servers { master, worker, env } = local::Servers::configure(&settings)?;
-        self.state.format_once(&master)?;
-        let master = Master::start(master, Arc::new(SystemClock), Arc::new(SystemEntropy)).await;
-        let master =
-            master.with_context(|| format!("cannot use the metadata in {}", self.state.directory.display()))?;
+        local::Servers::configure(&settings)
+    }
+
+    /// Starts a master that does not change the store yet.
+    async fn start_master(&self, config: &MasterConfig) -> anyhow::Result<Master> {
+        let config = MasterConfig { holds_store_changes: true, ..config.clone() };
+        let master = Master::start(config, Arc::new(SystemClock), Arc::new(SystemEntropy)).await;
+        master.with_context(|| format!("cannot use the metadata in {}", self.state.directory.display()))
+    }
+
+    async fn run_master(&mut self, mount_point: MountPoint, cache_bytes: Option<u64>) -> CommandResult {
+        let mut servers = self.configure(cache_bytes)?;
+        self.state.format_once(&servers.master)?;
+        let mut master = self.start_master(&servers.master).await?;
+        let changes = master.unfinished_changes().await?;
+        self.notices = unfinished::notices(&changes, &self.store);
+        if self.store.is_read_only() && !changes.is_empty() {
+            master.stop(DRAIN_TIMEOUT).await?;
+            self.copy.create(&mut self.state, &servers.master)?;
+            self.cache.clone_from(&self.copy.cache);
+            servers = self.configure(cache_bytes)?;
+            master = self.start_master(&servers.master).await?;
+            master.abandon_changes(unfinished::ABANDONED).await?;
+        }
+        master.release_changes();
+        let local::Servers { worker, env, .. } = servers;
         let outcome = Box::pin(self.run_worker(&master, worker, env, mount_point)).await;
         let stopped = master.stop(DRAIN_TIMEOUT).await;
         let code = outcome?;
@@ -161,6 +190,7 @@ impl PrivateCluster {
         rows.push(row("credentials", self.report.credentials.clone()));
         rows.push(row("cache", format!("{} (up to {capacity})", self.cache.display())));
         rows.push(row("state", self.state.directory.display().to_string()));
-        format!("Mounted {} at {}\n{}", self.store.uri, mount_point.display(), output::columns(&rows))
+        let details = output::columns(&rows);
+        format!("Mounted {} at {}\n{details}{}", self.store.uri, mount_point.display(), self.notices)
     }
 }

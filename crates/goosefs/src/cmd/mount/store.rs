@@ -56,6 +56,10 @@ impl Store {
         })
     }
 
+    pub fn is_read_only(&self) -> bool {
+        self.read_only
+    }
+
     /// Returns a text that differs between any two stores, even if their URIs are equal.
     pub fn identity(&self) -> String {
         let mut parts = vec![self.uri.to_string()];

@@ -123,8 +123,8 @@ fn open_to_all(table: &mut Table) {
     open("/goosefs.v1.Limits", "ListLimits");
     open("/goosefs.v1.Upgrades", "GetUpgrade");
     open("/goosefs.v1.Savings", "GetSavings ReportFallback GetZones GetRates GetActivity");
-    // `ListTreeOperations` lists only the caller's own operations.
-    open("/goosefs.v1.TreeOperations", "ListTreeOperations");
+    // These calls reach only the caller's own operations.
+    open("/goosefs.v1.TreeOperations", "ListTreeOperations StopRename");
     open(BLOCK_WORKER, "CheckBlocks");
     open(WORKER_ADMIN, "HeldBlocks CacheReport EvictionReport StoreProgress");
     table.grpc(Code::Ok, FILE_SYSTEM, "StatNamespace", message!(StatNamespacePRequest { namespace: "lake" }));

@@ -167,6 +167,53 @@ fn without_a_caller_only_a_committed_rename_continues() {
 }
 
 #[test]
+fn sources_stay_if_their_copies_are_deleted_or_replaced() {
+    for crashes in [false, true] {
+        let mut fixture = job_output(StoreKind::Objects, 4);
+        fixture.submit(ID, &rename());
+        fixture.run_to(&TreePhase::Deleting { page: 1 });
+        if crashes {
+            fixture.crash();
+        }
+        fixture.delete("e/part-0000");
+        fixture.put("e/part-0001", "else");
+        // A rerun job writes the same bytes, which are as good as the copy.
+        fixture.put("e/part-0002", "data");
+        fixture.settle();
+        let error = fixture.submit_with_retries(ID, &rename(), StoreFixture::one_step).unwrap_err().to_string();
+        assert!(error.contains(r#""d/part-0000", "d/part-0001")"#) && error.contains("e/part-0000"), "{error}");
+        assert_eq!((fixture.count("d/"), fixture.leftovers()), (2, vec!["d/".to_owned()]));
+    }
+}
+
+#[test]
+fn the_last_copy_commits_a_rename_only_if_its_caller_returns() {
+    for returns in [false, true] {
+        let mut fixture = job_output(StoreKind::Objects, 3);
+        fixture.submit(ID, &rename());
+        fixture.run_to(&TreePhase::Copying { page: 1 });
+        fixture.world.core.forget_callers(|_| true);
+        assert!(fixture.execute(0));
+        if returns {
+            fixture.submit_with_retries(ID, &rename(), StoreFixture::one_step).unwrap();
+        }
+        fixture.settle();
+        assert_eq!((fixture.count("d/"), fixture.count("e/")), if returns { (0, 4) } else { (4, 0) });
+    }
+}
+
+#[test]
+fn recovery_copies_nothing_into_a_target_that_was_removed() {
+    let mut fixture = job_output(StoreKind::Objects, 3);
+    fixture.submit(ID, &rename());
+    fixture.run_to(&TreePhase::Copying { page: 1 });
+    fixture.crash();
+    (0..3).for_each(|number| fixture.delete(&format!("e/part-{number:04}")));
+    fixture.settle();
+    assert_eq!((fixture.count("d/"), fixture.count("e/")), (4, 0));
+}
+
+#[test]
 fn retry_without_an_operation_id_joins_the_running_rename() {
     let mut fixture = job_output(StoreKind::Objects, 3);
     let submit = |fixture: &mut StoreFixture| {

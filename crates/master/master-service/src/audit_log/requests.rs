@@ -255,7 +255,8 @@ requests! { |it, call|
     native::ListNamespacesRequest, native::ListPinsRequest, native::ListSyncPointsRequest,
     native::ListTreeOperationsRequest, native::ListTtlsRequest, native::MasterInfoRequest,
     native::MetadataReportRequest, native::QuarantinedRequest, native::ResolveAccessKeyRequest,
-    native::SettingWarningsRequest, native::SkippedKeysRequest, native::WebLoginRequest => call.paths(NO_PATHS);
+    native::SettingWarningsRequest, native::SkippedKeysRequest, native::StopRenameRequest,
+    native::WebLoginRequest => call.paths(NO_PATHS);
 }
 
 impl Audited<GetStatusBatchPResponse> for GetStatusBatchPRequest {

@@ -54,7 +54,7 @@ pub(super) async fn run(stores: &Stores, task: &TreeTask) -> Result<TaskOutput, 
     let output = match &task.tree.phase {
         TreePhase::Listing { after } => step.list(after.as_deref()).await,
         TreePhase::Renaming => step.rename_natively(task).await,
-        TreePhase::Copying { .. } => step.copy().await,
+        TreePhase::Copying { .. } => step.copy(task).await,
         TreePhase::Deleting { .. } => step.delete_sources().await,
         TreePhase::RollingBack { .. } => step.delete_copies().await,
         TreePhase::Renewing { .. } | TreePhase::Pruning { .. } => unreachable!("these phases change only metadata"),
@@ -108,12 +108,16 @@ impl Step<'_> {
         }
         if self.store.capabilities().lagging_listings {
             in_prefix.retain(|_, number| !is_as_expected(side, &self.page.objects[*number], found[*number].as_ref()));
-            let lookups: Vec<_> = in_prefix.keys().map(|key| self.store.stat_version(key)).collect();
-            let lookups = stream::iter(lookups).buffered(CONCURRENT_LOOKUPS);
-            let current: Vec<_> = lookups.try_collect().await.map_err(store_error)?;
+            let current = self.look_up(in_prefix.keys()).await?;
             in_prefix.values().zip(current).for_each(|(number, current)| found[*number] = current);
         }
         Ok(found)
+    }
+
+    /// Finds the current version at each key. Cost: one request per key.
+    async fn look_up(&self, keys: impl Iterator<Item = &String>) -> Result<Vec<Option<ObjectVersion>>, TaskError> {
+        let lookups: Vec<_> = keys.map(|key| self.store.stat_version(key)).collect();
+        stream::iter(lookups).buffered(CONCURRENT_LOOKUPS).try_collect().await.map_err(store_error)
     }
 
     fn target_exists(&self, key: &str) -> TaskError {

@@ -4,7 +4,7 @@ use super::{Side, Step, at_key, is_unchanged, recorded};
 use crate::tasks::store_error;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use master_shared::ufs_task::{TaskError, TaskOutput};
+use master_shared::ufs_task::{TaskError, TaskOutput, TreeTask};
 use meta::{RecordedCopy, TreeKind, TreeStep};
 use ring::digest::{Context, Digest, SHA256};
 use std::time::Duration;
@@ -15,9 +15,12 @@ use ufs::{Key, ObjectVersion, UfsError};
 const STEP_TIME: Duration = Duration::from_secs(3);
 
 impl Step<'_> {
-    pub(super) async fn copy(&self) -> Result<TaskOutput, TaskError> {
+    pub(super) async fn copy(&self, task: &TreeTask) -> Result<TaskOutput, TaskError> {
         let targets =
             if self.is_first_on_file { vec![self.recorded_target()] } else { self.observe(Side::Target).await? };
+        if !task.has_caller && !self.has_unrecorded_copy(&targets) {
+            return Ok(TaskOutput::Done(None));
+        }
         let shared = &self.stores.shared;
         let until = shared.clock.monotonic() + STEP_TIME;
         let mut pending = self.page.objects.iter().zip(targets).zip(0..);
@@ -28,7 +31,9 @@ impl Step<'_> {
                 && shared.clock.monotonic() < until
                 && let Some(((object, target), number)) = pending.next()
             {
-                if object.copy.is_none() {
+                // A stopped rename still records the copies of an earlier attempt.
+                let is_wanted = target.is_some() || !shared.stop_requests.contains(self.tree, task.operation);
+                if object.copy.is_none() && is_wanted {
                     let source = at_key(&object.key, &object.version);
                     running.push(async move { (number, self.copy_object(&source, target).await) });
                 }
@@ -44,6 +49,14 @@ impl Step<'_> {
             Some(error) if copies.is_empty() => Err(error),
             error => Ok(TaskOutput::Tree(TreeStep::Copied { copies }, error)),
         }
+    }
+
+    /// Returns whether an earlier attempt at this step may have left a copy among `targets`.
+    fn has_unrecorded_copy(&self, targets: &[Option<ObjectVersion>]) -> bool {
+        let replaced = self.recorded_target();
+        let is_new = |target: &ObjectVersion| replaced.as_ref().is_none_or(|old| !old.is_same_version(target));
+        let mut pairs = self.page.objects.iter().zip(targets);
+        pairs.any(|(object, target)| object.copy.is_none() && target.as_ref().is_some_and(is_new))
     }
 
     /// Returns the version that the listing found at the target of a file. The copy itself checks it.
@@ -96,7 +109,7 @@ impl Step<'_> {
 
     /// Compares the content of two objects. Reads both if their ETags differ, as they do for copies of encrypted and
     /// multipart objects.
-    async fn have_same_content(&self, a: &ObjectVersion, b: &ObjectVersion) -> Result<bool, UfsError> {
+    pub(super) async fn have_same_content(&self, a: &ObjectVersion, b: &ObjectVersion) -> Result<bool, UfsError> {
         if a.length != b.length {
             return Ok(false);
         }

@@ -1,26 +1,90 @@
 //! Deletes the unchanged objects of a manifest page, or their copies, in parallel bulk requests.
 
 use super::{Side, Step, at_key, is_unchanged};
+use crate::lag::CONCURRENT_LOOKUPS;
 use crate::tasks::{parse, store_error};
 use futures::future::{join_all, try_join};
+use futures::{StreamExt, TryStreamExt, stream};
 use master_shared::ufs_task::{TaskError, TaskOutput};
-use meta::{DeleteScope, ObjectRole, TreeKind, TreePhase, TreeStep};
-use ufs::{Failure, ObjectVersion};
+use meta::{DeleteScope, ObjectRole, RecordedVersion, TreeKind, TreePhase, TreeStep};
+use std::collections::BTreeSet;
+use types::{ErrorKind, Reason};
+use ufs::{Failure, ObjectVersion, UfsError};
 
 /// Objects in one bulk request.
 const BULK_OBJECTS: usize = 250;
 
 impl Step<'_> {
     pub(super) async fn delete_sources(&self) -> Result<TaskOutput, TaskError> {
+        // A file that this call has just copied needs no check.
+        if self.tree.target().is_some() && !self.is_first_on_file {
+            return self.delete_copied_sources().await;
+        }
         let sources = match self.is_first_on_file && self.deletes_any_version() {
             true => self.page.objects.iter().map(|object| Some(at_key(&object.key, &object.version))).collect(),
             false => self.observe(Side::Source).await?,
         };
+        self.delete(sources, |number, current| self.is_recorded_source(number, current)).await
+    }
+
+    fn is_recorded_source(&self, number: usize, current: &ObjectVersion) -> bool {
+        let object = &self.page.objects[number];
+        object.role == ObjectRole::Temporary || is_unchanged(Some(current), &object.version)
+    }
+
+    /// Deletes the sources whose copies are intact, and fails if another source remains for lack of one. A person who
+    /// finds an interrupted rename's source whole is likely to remove its target.
+    async fn delete_copied_sources(&self) -> Result<TaskOutput, TaskError> {
+        let (sources, copies) = try_join(self.observe(Side::Source), self.observe_copies()).await?;
+        let uncopied = self.find_uncopied(&sources, &copies).await?;
         let may_delete = |number: usize, current: &ObjectVersion| {
-            let object = &self.page.objects[number];
-            object.role == ObjectRole::Temporary || is_unchanged(Some(current), &object.version)
+            self.is_recorded_source(number, current) && !uncopied.contains(&number)
         };
-        self.delete(sources, may_delete).await
+        let mut output = self.delete(sources, may_delete).await?;
+        if let Some(first) = uncopied.first()
+            && let TaskOutput::Tree(_, error) = &mut output
+        {
+            let key = self.key(Side::Target, &self.page.objects[*first].key);
+            let message = format!("another program has deleted or replaced copies, such as {key:?}");
+            *error = Some(TaskError { kind: ErrorKind::Precondition, reason: Reason::Other, message });
+        }
+        Ok(output)
+    }
+
+    async fn observe_copies(&self) -> Result<Vec<Option<ObjectVersion>>, TaskError> {
+        if !self.store.capabilities().lagging_listings {
+            return self.observe(Side::Target).await;
+        }
+        // Such a listing can still show a deleted copy.
+        let keys: Vec<String> = self.page.objects.iter().map(|object| self.key(Side::Target, &object.key)).collect();
+        self.look_up(keys.iter()).await
+    }
+
+    /// Returns the numbers of the unchanged sources whose content is not at their target.
+    async fn find_uncopied(
+        &self,
+        sources: &[Option<ObjectVersion>],
+        copies: &[Option<ObjectVersion>],
+    ) -> Result<BTreeSet<usize>, TaskError> {
+        let mut checks = Vec::new();
+        for (number, object) in self.page.objects.iter().enumerate() {
+            let is_intact =
+                object.copy.as_ref().is_some_and(|copy| has_content_of(copies[number].as_ref(), &copy.version));
+            let source = sources[number].as_ref().filter(|source| is_unchanged(Some(source), &object.version));
+            if let Some(source) = source.filter(|_| !is_intact && object.role != ObjectRole::Temporary) {
+                checks.push(async move { Ok((!self.is_at_target(source).await?).then_some(number)) });
+            }
+        }
+        let uncopied: Result<Vec<_>, UfsError> = stream::iter(checks).buffered(CONCURRENT_LOOKUPS).try_collect().await;
+        Ok(uncopied.map_err(store_error)?.into_iter().flatten().collect())
+    }
+
+    /// Settles a doubt about a copy. Some stores list it with another ETag than they gave it, or omit a directory.
+    async fn is_at_target(&self, source: &ObjectVersion) -> Result<bool, UfsError> {
+        match self.store.stat_version(&self.key(Side::Target, &source.key)).await? {
+            Some(copy) => self.have_same_content(source, &copy).await,
+            None => Ok(false),
+        }
     }
 
     /// Returns whether the call deletes a file in a bucket, whichever version it has. A second lookup could only find an
@@ -106,4 +170,13 @@ impl Step<'_> {
         let kept = kept.into_iter().map(|number| u32::try_from(number).expect("a page is small")).collect();
         Ok(TaskOutput::Tree(TreeStep::Deleted { kept }, refusal))
     }
+}
+
+/// Returns whether `current` has the recorded bytes. The time is ignored, because a copy's response only estimates it.
+fn has_content_of(current: Option<&ObjectVersion>, recorded: &RecordedVersion) -> bool {
+    current.is_some_and(|current| {
+        current.length == recorded.length
+            && current.fingerprint.is_some()
+            && current.fingerprint == recorded.fingerprint
+    })
 }

@@ -1,0 +1,90 @@
+//! Handles the renames and deletes that the previous mount of a store has left unfinished.
+//!
+//! A writable mount resumes them. A read-only mount must not, but their names stay reserved until they end. It
+//! therefore runs on a copy of the metadata in which they are abandoned, and leaves the original for a writable mount.
+//! The copy has a cache of its own, because it allocates block ids that the original will allocate again.
+
+use super::state::{self, State};
+use super::store::Store;
+use super::{cache, recovery};
+use ::master::{MasterConfig, UnfinishedChange};
+use anyhow::Context as _;
+use std::fs;
+use std::path::{Path, PathBuf};
+use types::GfsPath;
+
+pub const ABANDONED: &str = "it is unfinished, and waits for the next writable mount";
+
+/// Returns a line for the user about each rename and delete.
+pub fn notices(changes: &[UnfinishedChange], store: &Store) -> String {
+    let name = |path: &GfsPath| path.as_str().strip_prefix(&format!("/{}/", store.name)).map(str::to_owned);
+    let quoted = |path: &GfsPath| format!("{:?}", name(path).unwrap_or_else(|| path.to_string()));
+    let consequence = match store.is_read_only() {
+        true => {
+            "This mount shows the store as it is, with a temporary cache. The next writable mount finishes or stops it."
+        }
+        false => {
+            "This mount finishes or stops it. `goosefs doctor` on the mount point reports any objects that remain."
+        }
+    };
+    let notice = |change: &UnfinishedChange| {
+        let subject = match change {
+            UnfinishedChange::Rename { from, to } => format!("rename of {} to {}", quoted(from), quoted(to)),
+            UnfinishedChange::Delete { path } => format!("delete of {}", quoted(path)),
+            _ => return None,
+        };
+        Some(format!("The previous mount did not finish the {subject}. {consequence}\n"))
+    };
+    changes.iter().filter_map(notice).collect()
+}
+
+/// The directories of the copy that a read-only mount may run on.
+pub struct Copy {
+    state: PathBuf,
+    pub cache: PathBuf,
+}
+
+impl Copy {
+    pub fn of(state: &State, cache_parent: &Path) -> Copy {
+        let mut directory = state.directory.clone().into_os_string();
+        directory.push("-read-only");
+        let directory = PathBuf::from(directory);
+        let cache = cache::directory_for(cache_parent, &directory, state.id);
+        Copy { state: directory, cache }
+    }
+
+    /// Copies the metadata of a stopped master, and makes `state` refer to the copy. The original stays locked.
+    pub fn create(&self, state: &mut State, master: &MasterConfig) -> anyhow::Result<()> {
+        state::create_private(&self.state)?;
+        for original in [&master.journal_dir, &master.metastore_dir, &master.key_file] {
+            let copy = self.state.join(original.strip_prefix(&state.directory)?);
+            copy_tree(original, &copy)
+                .with_context(|| format!("cannot copy {} to {}", original.display(), copy.display()))?;
+        }
+        state.directory.clone_from(&self.state);
+        recovery::mark_dirty(state)
+    }
+
+    /// Removes the copy if it exists. One that remains is removed by the next mount.
+    pub fn remove(&self) {
+        for directory in [&self.cache, &self.state] {
+            if state::is_own_directory(directory)
+                && let Err(error) = fs::remove_dir_all(directory)
+            {
+                tracing::warn!(directory = %directory.display(), %error, "cannot remove a temporary directory");
+            }
+        }
+    }
+}
+
+fn copy_tree(from: &Path, to: &Path) -> std::io::Result<()> {
+    if !from.is_dir() {
+        return fs::copy(from, to).map(drop);
+    }
+    fs::create_dir(to)?;
+    for entry in fs::read_dir(from)? {
+        let name = entry?.file_name();
+        copy_tree(&from.join(&name), &to.join(&name))?;
+    }
+    Ok(())
+}

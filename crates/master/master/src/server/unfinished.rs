@@ -1,0 +1,62 @@
+//! The store changes that a master's previous run has left unfinished, for a program that embeds a single master.
+//!
+//! A master that starts with [`MasterConfig::holds_store_changes`](crate::MasterConfig) leaves them alone until the
+//! program has decided what to do with them.
+
+use super::Master;
+use master_shared::error::Error;
+use meta::{CloseIntent, Intent, IntentEnd, IntentKind, Op};
+use std::sync::atomic::Ordering;
+use types::{GfsPath, Principal};
+
+/// A change of a store that has begun, but not ended.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum UnfinishedChange {
+    Rename {
+        from: GfsPath,
+        to: GfsPath,
+    },
+    Delete {
+        path: GfsPath,
+    },
+    /// A change that takes one request, such as a new directory.
+    Other,
+}
+
+impl Master {
+    pub async fn unfinished_changes(&self) -> Result<Vec<UnfinishedChange>, Error> {
+        Ok(self.changing_intents().await?.iter().map(describe).collect())
+    }
+
+    /// Ends the unfinished changes without a request to the store. Their names then show what the store holds.
+    pub async fn abandon_changes(&self, reason: &str) -> Result<(), Error> {
+        for intent in self.changing_intents().await? {
+            let end = IntentEnd::Refused { why: reason.to_owned() };
+            let close = CloseIntent { intent: intent.id, attempt: intent.attempt, end };
+            self.handle.submit(&Principal::system(), None, Op::CloseIntent(close)).await?;
+        }
+        Ok(())
+    }
+
+    /// Lets this master change its stores.
+    pub fn release_changes(&self) {
+        self.handle.shared.holds_store_changes.store(false, Ordering::Release);
+    }
+
+    async fn changing_intents(&self) -> Result<Vec<Intent>, Error> {
+        let mut intents = self.handle.read(meta::intents).await?;
+        // The leader settles a draft with a lookup.
+        intents.retain(|intent| !matches!(intent.kind, IntentKind::Publish { .. }));
+        Ok(intents)
+    }
+}
+
+fn describe(intent: &Intent) -> UnfinishedChange {
+    let Some(tree) = intent.tree() else { return UnfinishedChange::Other };
+    let source = tree.source.path.clone();
+    match tree.target() {
+        Some(target) => UnfinishedChange::Rename { from: source, to: target.path.clone() },
+        None => UnfinishedChange::Delete { path: source },
+    }
+}

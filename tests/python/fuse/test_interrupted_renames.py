@@ -1,0 +1,116 @@
+"""A person interrupts `mv` on a store's mount, and then tidies up. The bucket must lose nothing."""
+
+import contextlib
+import os
+import signal
+import subprocess
+
+import pytest
+
+from conftest import eventually
+from fuse.account import Account
+
+NAMES = [f"part-{number:03}" for number in range(70)]
+CHANGES = ("PutObject", "CopyObject", "DeleteObject", "DeleteObjects", "AbortMultipartUpload")
+DELETES = ("DeleteObject", "DeleteObjects")
+
+
+@pytest.fixture
+def user(tmp_path, proxy):
+    with contextlib.closing(Account(tmp_path / "home", proxy.endpoint)) as account:
+        yield account
+
+
+@pytest.fixture
+def uri(bucket):
+    for name in NAMES:
+        bucket.put(f"src/{name}", name.encode())
+    return f"s3://{bucket.name}"
+
+
+def names(bucket, directory):
+    return [key.removeprefix(directory) for key in bucket.keys(directory)]
+
+
+def remove_target(bucket):
+    for key in bucket.keys("dst/"):
+        bucket.delete(key)
+
+
+def start_mv(mount):
+    return subprocess.Popen(["mv", mount / "src", mount / "dst"], stderr=subprocess.DEVNULL)
+
+
+def crash_in_rename(mount, rule, bucket, copied):
+    """Kills the mount while `rule` holds a request, once the bucket has the copies of `copied`."""
+    with start_mv(mount):
+        rule.wait()
+        eventually(lambda: names(bucket, "dst/") == copied)
+        mount.kill()
+    eventually(mount.has_ended)
+    rule.discard()
+
+
+def test_ctrl_c_stops_a_rename_and_removes_its_copies(user, uri, bucket, proxy):
+    mount = user.mount(uri)
+    with proxy.hold("CopyObject", f"dst/{NAMES[-1]}") as last_copy, start_mv(mount) as mv:
+        last_copy.wait()
+        eventually(lambda: names(bucket, "dst/") == NAMES[:-1])
+        mv.send_signal(signal.SIGINT)
+        assert mv.wait() == -signal.SIGINT
+    eventually(lambda: proxy.requests(DELETES, "dst/*") and names(bucket, "dst/") == [])
+    assert not proxy.requests(DELETES, "src/*")
+    assert sorted(os.listdir(mount / "src")) == NAMES
+    os.rename(mount / "src", mount / "dst")
+    assert (names(bucket, "src/"), names(bucket, "dst/")) == ([], NAMES)
+
+
+def test_a_handled_signal_does_not_stop_a_rename(user, uri, bucket, proxy):
+    mount = user.mount(uri)
+    program = "import os, signal, sys; signal.signal(signal.SIGINT, lambda *_: None); os.rename(*sys.argv[1:])"
+    with proxy.hold("CopyObject") as copies:
+        process = subprocess.Popen(["python3", "-c", program, mount / "src", mount / "dst"])
+        copies.wait()
+        process.send_signal(signal.SIGINT)
+        assert os.statvfs(mount.path).f_bsize
+    assert process.wait() == 0
+    assert (names(bucket, "src/"), names(bucket, "dst/")) == ([], NAMES)
+
+
+def test_removing_the_target_after_a_crash_keeps_the_sources(user, uri, bucket, proxy):
+    crash_in_rename(user.mount(uri), proxy.hold(DELETES), bucket, NAMES)
+    remove_target(bucket)
+
+    mount = user.mount(uri)
+    assert 'did not finish the rename of "src" to "dst"' in mount.output
+    eventually(lambda: "deleted or replaced copies" in user.run("doctor", "mnt").stdout)
+    assert names(bucket, "src/") == NAMES
+    assert [(mount / "src" / name).read_text() for name in sorted(os.listdir(mount / "src"))] == NAMES
+
+
+@pytest.mark.parametrize("is_committed", [False, True])
+def test_a_read_only_mount_shows_both_names_and_leaves_the_rename(user, uri, bucket, proxy, is_committed):
+    mount = user.mount(uri)
+    (mount / "link").symlink_to("src")
+    os.chmod(mount / "src", 0o700)
+    rule = proxy.hold(DELETES) if is_committed else proxy.hold("CopyObject", f"dst/{NAMES[-1]}")
+    copied = NAMES if is_committed else NAMES[:-1]
+    crash_in_rename(mount, rule, bucket, copied)
+    eventually(lambda: proxy.in_flight == 0)
+    proxy.clear()
+
+    mount = user.mount(uri, "--read-only")
+    assert 'did not finish the rename of "src" to "dst"' in mount.output
+    assert sorted(os.listdir(mount / "src")) == NAMES
+    assert sorted(os.listdir(mount / "dst")) == copied
+    assert (mount / "src" / NAMES[0]).read_text() == (mount / "dst" / NAMES[0]).read_text() == NAMES[0]
+    assert os.readlink(mount / "link") == "src"
+    assert (mount / "src").stat().st_mode & 0o777 == 0o700
+    user.cli("umount", "mnt")
+    assert not proxy.requests(CHANGES)
+    assert not mount.directory("state").exists()
+    assert not mount.directory("cache").exists()
+
+    mount = user.mount(uri)
+    eventually(lambda: names(bucket, "src/") == [])
+    assert names(bucket, "dst/") == sorted(os.listdir(mount / "dst")) == NAMES
