@@ -3,13 +3,10 @@
 //! A URI matches by scheme, bucket and longest prefix of whole names. It has no endpoint, so a bucket of the same name
 //! on another server matches too. Each [`Route`] therefore says whether the job's endpoint is the namespace's.
 
-mod endpoint;
-
 use crate::{FileSystem, Namespace, Result};
-use endpoint::Endpoint;
 use parking_lot::RwLock;
 use std::collections::{BTreeMap, HashMap, HashSet};
-use types::{ErrorKind, FreshnessPolicy};
+use types::{Endpoint, ErrorKind, FreshnessPolicy};
 
 const ROOT: &str = "/";
 const S3: &str = "s3";
@@ -163,7 +160,7 @@ impl StoreMap {
             table.mounts.insert(first_name(&namespace.path).unwrap_or(ROOT).to_owned(), policy);
             // A secured cluster hides the store of a namespace that this user may not enter.
             if let Some(mapping) = Mapping::parse(&namespace.ufs_uri, &namespace.path) {
-                table.add(Mapping { endpoint: Endpoint::recorded(namespace), ..mapping });
+                table.add(Mapping { endpoint: Endpoint::recorded(|key| namespace.properties.get(key)), ..mapping });
             }
         }
         let mut warnings = Vec::new();

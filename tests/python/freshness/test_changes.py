@@ -135,3 +135,11 @@ def test_a_process_may_remove_a_file_that_changed_through_goosefs_after_it_was_r
     for name in files:
         (mount / name).unlink()
     assert bucket.keys() == []
+
+
+def test_a_load_of_a_wildcard_skips_a_deleted_file(cluster, bucket):
+    bucket.put_many({"d/a.csv": b"a", "d/b.csv": b"b", "d/c.csv": b"c"})
+    cluster.cli("fs", "ls", "/data/d")
+    bucket.delete("d/b.csv")
+    assert "loaded: 2 files" in cluster.cli("fs", "load", "/data/d/*.csv")
+    assert cluster.run("fs", "load", "/data/d/b.csv").returncode == 1

@@ -72,6 +72,51 @@ def test_doctor_names_a_standby_with_a_directory_of_its_own(hosts):
     assert f"master 127.0.0.1:{hosts.ports[standby]['internal']} sees another directory" in hosts.fails("doctor")
 
 
+def replace_the_leader_by(hosts, successor):
+    """Restarts a standby, and makes it lead once the present leader has recorded its directory."""
+    leader = hosts.processes[f"master{hosts.leader()}"]
+    eventually(lambda: "recorded the directory" in leader.output())
+    hosts.kill(successor)
+    hosts.start_master(successor)
+    hosts.caught_up(successor)
+    hosts.elect(successor)
+
+
+def test_a_leader_with_a_directory_of_its_own_hands_over_and_hides_no_file(hosts):
+    hosts.start()
+    hosts.run("fs", "copyFromLocal", __file__, "/d/f")
+    standby = (hosts.leader() + 1) % 3
+    hosts.private_stores = {f"master{standby}"}
+    replace_the_leader_by(hosts, standby)
+
+    def has_handed_over():
+        done = subprocess.run(
+            hosts.command(["fs", "ls", "-f", "/d"], "client"), capture_output=True, text=True, timeout=120
+        )
+        assert "/d/f" in done.stdout or "sees another directory" in done.stderr, done
+        return hosts.leader() != standby
+
+    eventually(has_handed_over, 120)
+    assert __doc__ in hosts.run("fs", "cat", "/d/f")
+    assert not list((hosts.directory / f"master{standby}-ufs").iterdir())
+
+
+@pytest.mark.parametrize("change", ["emptied", "copied"])
+def test_a_new_leader_accepts_a_shared_directory_that_was_emptied_or_copied(hosts, change):
+    hosts.start()
+    hosts.run("fs", "copyFromLocal", __file__, "/f")
+    store = hosts.directory / "ufs"
+    if change == "emptied":
+        (store / "f").unlink()
+    else:
+        shutil.copytree(store.rename(hosts.directory / "old"), store)
+    (store / "new").touch()
+    successor = (hosts.leader() + 1) % 3
+    replace_the_leader_by(hosts, successor)
+    listed = [line.split()[-1] for line in hosts.run("fs", "ls", "-f", "/").splitlines()]
+    assert listed == (["/new"] if change == "emptied" else ["/f", "/new"])
+
+
 def test_doctor_names_a_worker_that_advertises_a_wrong_address(start_local):
     cluster = start_local({"goosefs.worker.hostname": "127.0.0.2"})
     for user in None, "bob":

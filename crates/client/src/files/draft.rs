@@ -67,6 +67,7 @@ pub(super) enum Content {
     New,
     Appended,
     Patched,
+    Edited,
 }
 
 /// An uncommitted generation, invisible to readers. Dropping it aborts the write in the background.
@@ -81,6 +82,7 @@ pub struct Draft {
     /// Set for an append whose base may have cached blocks to hand over.
     pub(super) base: Option<Box<Base>>,
     fence: Option<SessionId>,
+    claimant: Option<SessionId>,
     /// Whether the feature level permits transfers.
     allows_transfers: bool,
     /// Sending on this channel stops the renewal of the lease. Dropping it without sending also aborts the draft.
@@ -127,6 +129,13 @@ impl Files {
         self.begin_draft(path, Begin { condition: Condition::Generation(base), ..options }, Content::Patched).await
     }
 
+    /// Like [`Files::begin_patch`], for a partial change that mounts must not merge with their own, such as a
+    /// truncation. As after an append or a patch, the object keeps its encryption and storage class.
+    #[doc(hidden)]
+    pub async fn begin_edit(&self, path: &GfsPath, base: FileId, options: Begin) -> Result<Draft> {
+        self.begin_draft(path, Begin { condition: Condition::Generation(base), ..options }, Content::Edited).await
+    }
+
     pub(super) async fn begin_draft(&self, path: &GfsPath, options: Begin, content: Content) -> Result<Draft> {
         use begin_generation_request::Condition::{Absent, Generation};
         let Begin { write, condition, headers } = options;
@@ -150,6 +159,7 @@ impl Files {
             headers: headers.map(|headers| wire::Headers { values: headers.into_iter().collect() }),
             append: content == Content::Appended,
             patch: content == Content::Patched,
+            edit: content == Content::Edited,
         };
         let response = self.fs.shared.master.call("write", path.as_str(), request).await?;
         FileError::check("write", path.as_str(), response.failure)?;
@@ -172,6 +182,7 @@ impl Files {
             data,
             base: None,
             fence: None,
+            claimant: None,
             allows_transfers,
             lease,
         })
@@ -235,6 +246,13 @@ impl Draft {
     /// session also holds the committed generation, as after [`super::Session::hold_entry`].
     pub fn fence(&mut self, session: SessionId) {
         self.fence = Some(session);
+    }
+
+    /// Commits an empty, cache-only draft as the placeholder of `session`. Once that has ended, an object at the file's
+    /// key replaces the file.
+    #[doc(hidden)]
+    pub fn claim_for(&mut self, session: SessionId) {
+        self.claimant = Some(session);
     }
 
     /// Publishes the generation. On success it is as durable as its write type promises.
@@ -309,6 +327,7 @@ impl Draft {
             file: self.file().to_wire(),
             path: self.entry.status.path.to_string(),
             session: self.fence.map(SessionId::to_wire).unwrap_or_default(),
+            claimant: self.claimant.map(SessionId::to_wire).unwrap_or_default(),
             length: self.written(),
             checksum_type: convert::checksum::to_wire(summary.checksum_kind),
             checksum: summary.checksum,

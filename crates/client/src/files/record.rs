@@ -52,6 +52,7 @@ impl Entry {
             is_in_table_log: *is_in_table_log,
             storage: storage.clone().into_iter().collect(),
             uses_kms_key: false,
+            has_remembered_rights: false,
         };
         [&[VERSION], &message.encode_length_delimited_to_vec()[..]].concat()
     }

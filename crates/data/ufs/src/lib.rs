@@ -49,8 +49,8 @@ pub use key::{Key, KeyError, RESERVED_PREFIX};
 pub use layered::{
     BUCKET_COUNT, LATENCY_BOUNDS_US, LayerOptions, Layered, Metrics, Reachability, ReadLoad, RequestPolicy, VerbCounts,
 };
-pub use local::LocalStore;
 pub use local::marker::Marker;
+pub use local::{DirectoryGuard, LocalStore};
 pub use memory::MemoryStore;
 #[cfg(feature = "test-support")]
 pub use object::{Body, Chunks, Transport};

@@ -43,6 +43,12 @@ pub struct LocalStore {
     dir: Arc<BaseDir>,
 }
 
+/// Decides whether the directory at a local store's path may be used.
+pub trait DirectoryGuard: Send + Sync {
+    /// Runs before each call, and may block. With an error, the store counts as unreachable for that reason.
+    fn check(&self, directory: &Path) -> Result<(), String>;
+}
+
 /// The store's base directory, with the state that blocking tasks share.
 struct BaseDir {
     uri: Arc<str>,
@@ -54,12 +60,18 @@ struct BaseDir {
     cursors: Mutex<list::Cursors>,
     /// The mount that must contain the base, for CHDFS.
     fuse: Option<FuseMount>,
+    guard: Option<Arc<dyn DirectoryGuard>>,
 }
 
 impl LocalStore {
     /// Creates a store rooted at the absolute path `base`. Does no IO until the first call.
     pub fn new(base: &Path) -> LocalStore {
-        LocalStore::with_uri(format!("file://{}", base.display()), base, None)
+        LocalStore::with_uri(format!("file://{}", base.display()), base, None, None)
+    }
+
+    /// Like [`LocalStore::new`], for a store whose calls fail while `guard` refuses its directory.
+    pub fn guarded(base: &Path, guard: Arc<dyn DirectoryGuard>) -> LocalStore {
+        LocalStore::with_uri(format!("file://{}", base.display()), base, None, Some(guard))
     }
 
     /// Opens an `ofs://` store through the directory at which `chdfs-fuse` mounts the root of that file system.
@@ -69,10 +81,15 @@ impl LocalStore {
             "must be the absolute path at which every master and worker mounts the file system with chdfs-fuse";
         let mount = mount.ok_or_else(|| properties.invalid(Setting::FuseDir, reason))?;
         let uri = properties.uri;
-        Ok(LocalStore::with_uri(uri.to_string(), &mount.join(&uri.base), Some(FuseMount::new(mount.to_owned()))))
+        Ok(LocalStore::with_uri(uri.to_string(), &mount.join(&uri.base), Some(FuseMount::new(mount.to_owned())), None))
     }
 
-    fn with_uri(uri: String, base: &Path, fuse: Option<FuseMount>) -> LocalStore {
+    fn with_uri(
+        uri: String,
+        base: &Path,
+        fuse: Option<FuseMount>,
+        guard: Option<Arc<dyn DirectoryGuard>>,
+    ) -> LocalStore {
         let dir = BaseDir {
             uri: uri.into(),
             configured_base: base.to_owned(),
@@ -80,6 +97,7 @@ impl LocalStore {
             accounts: Accounts::default(),
             cursors: Mutex::default(),
             fuse,
+            guard,
         };
         LocalStore { dir: Arc::new(dir) }
     }
@@ -115,8 +133,12 @@ async fn run_blocking<T: Send + 'static>(
 }
 
 impl BaseDir {
-    /// Runs `work`, and trusts its result only if the FUSE mount, if any, is present before and after.
+    /// Runs `work` unless the guard refuses the directory. Trusts its result only if the FUSE mount, if any, is present
+    /// before and after.
     fn while_mounted<T>(&self, verb: Verb, work: impl FnOnce(&BaseDir) -> Result<T, UfsError>) -> Result<T, UfsError> {
+        if let Some(Err(words)) = self.guard.as_ref().map(|guard| guard.check(&self.configured_base)) {
+            return Err(UfsError::new(verb, self.uri.clone(), None, Failure::Unreachable { words }));
+        }
         let Some(fuse) = &self.fuse else { return work(self) };
         let check = || fuse.check().map_err(|failure| UfsError::new(verb, self.uri.clone(), None, failure));
         check()?;

@@ -20,6 +20,7 @@ mod exclusive;
 mod fail;
 mod gcs;
 mod headers;
+mod kept_headers;
 mod list;
 mod metered;
 mod multipart;
@@ -263,17 +264,25 @@ impl Bucket {
 
     /// Checks the condition of a write with a HEAD request, because some stores ignore conditional headers.
     async fn check_condition(&self, key: &Key, condition: &Condition) -> Result<(), UfsError> {
+        if *condition == Condition::Any {
+            return Ok(());
+        }
+        self.check_found(key, condition, self.head(Verb::Write, key).await?.as_ref())
+    }
+
+    /// Like [`Bucket::check_condition`], given the result of the lookup.
+    fn check_found(&self, key: &Key, condition: &Condition, found: Option<&request::Head>) -> Result<(), UfsError> {
         let expected = match condition {
             Condition::Any => return Ok(()),
             Condition::Absent => None,
             Condition::Is(expected) => Some(expected),
         };
-        let found = self.head(Verb::Write, key).await?.map(|head| head.version);
-        if found.as_ref().map(|found| found.fingerprint.as_ref()) == expected.map(Some) {
+        let found = found.map(|head| &head.version);
+        if found.map(|found| found.fingerprint.as_ref()) == expected.map(Some) {
             return Ok(());
         }
         let expected = expected.map_or_else(|| "nothing".to_owned(), Fingerprint::to_string);
-        let found = found.map_or_else(|| "nothing".to_owned(), |found| found.to_string());
+        let found = found.map_or_else(|| "nothing".to_owned(), ToString::to_string);
         Err(self.error(Verb::Write, key, Failure::Changed { expected, found }))
     }
 

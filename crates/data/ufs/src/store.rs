@@ -164,6 +164,8 @@ pub struct WriteOptions {
     pub mode: Option<Mode>,
     /// Stored with the object; see [`crate::check_headers`]. A local store ignores them.
     pub headers: BTreeMap<String, String>,
+    /// The write edits the object at its key, and keeps that object's encryption and storage class.
+    pub is_edit: bool,
     /// The total length, if known. It lets a multipart upload choose a sufficient part size.
     pub length_hint: Option<u64>,
     /// Bounds the writer's memory. Without it, a writer holds its parts in flight and one more in memory.

@@ -491,10 +491,11 @@ impl StoreWrite {
         }
         let listed = writes.open_streams.add(&file);
         let text = |value: &str| (!value.is_empty()).then(|| value.to_owned());
-        let DraftUpload { condition, headers, .. } = file.draft.as_deref().cloned().unwrap_or_default();
+        let DraftUpload { condition, headers, is_edit, .. } = file.draft.as_deref().cloned().unwrap_or_default();
         let options = WriteOptions {
             condition,
             headers,
+            is_edit,
             owner: text(&file.owner),
             group: text(&file.group),
             mode: Some(file.mode),

@@ -2,7 +2,7 @@
 
 use crate::FileSystem;
 use master_shared::error::Error;
-use meta::{LEVEL_STORES, Op, RecordCapabilities, StoreCapabilities};
+use meta::{LEVEL_STORE_IDENTITY, LEVEL_STORES, NativeOp, Op, RecordCapabilities, StoreCapabilities};
 use std::time::Duration;
 use types::{MountId, Principal, Quirks};
 use ufs::StoreUri;
@@ -20,6 +20,9 @@ pub async fn run(fs: &FileSystem) {
         for mount in fs.stores.open_mounts() {
             if let Err(error) = record_changes(fs, mount).await {
                 tracing::debug!(%mount, %error, "cannot record the capabilities of a store; retrying");
+            }
+            if let Err(error) = record_directory(fs, mount).await {
+                tracing::debug!(%mount, %error, "cannot record the directory of a store; retrying");
             }
         }
         fs.shared().sleep(INTERVAL).await;
@@ -59,6 +62,19 @@ async fn record_changes(fs: &FileSystem, id: MountId) -> Result<(), Error> {
     {
         record(fs, id, found).await?;
         shared.registry.lock().announce_mounts(shared.applied());
+    }
+    Ok(())
+}
+
+/// Records which directory this leader uses for a local store, so that the next one can compare its own.
+async fn record_directory(fs: &FileSystem, mount: MountId) -> Result<(), Error> {
+    if fs.shared().feature_level() >= LEVEL_STORE_IDENTITY
+        && let Some(identity) = fs.stores.unrecorded_directory(mount)?
+    {
+        fs.handle
+            .submit(&Principal::system(), None, Op::Native(NativeOp::RecordStoreDirectory(mount, identity)))
+            .await?;
+        tracing::info!(%mount, "recorded the directory of a local store");
     }
     Ok(())
 }

@@ -6,10 +6,20 @@ use meta::{
     BeginGeneration, Caller, Completion, CreateDirectory, Creation, Done, Headers, NativeOp, NewTime, Op, SessionId,
     SessionOp, SetAttribute, SetXattr, Status, SystemDirectory, XattrMode,
 };
-use types::{ContainerId, GfsPath, InodeId, OperationId, Principal};
+use types::{ContainerId, GfsPath, InodeId, Mode, OperationId, Principal};
 
 /// Maximum number of drafts that the repetitions of one operation create.
 const DRAFTS_PER_OPERATION_MAX: u32 = 4;
+
+/// The part that a session has in a commit.
+#[derive(Clone, Copy)]
+pub enum CommitSession {
+    None,
+    /// An unsealed draft is refused if the session has ended.
+    Fence(SessionId),
+    /// The file is the session's placeholder.
+    Claim(SessionId),
+}
 
 impl FileSystem {
     /// Creates a draft. Returns its status at the target path, and the inode id that the file will have.
@@ -48,6 +58,18 @@ impl FileSystem {
         }
     }
 
+    /// Returns whether creating the directory at `path` with `mode`, before the umask, restores its remembered rights.
+    pub async fn restores_directory(&self, principal: &Principal, path: &GfsPath, mode: Mode) -> Result<bool, Error> {
+        if self.shared().feature_level() < meta::LEVEL_PRIVATE_DIRECTORIES {
+            return Ok(false);
+        }
+        let caller = self.caller(principal);
+        let restores = |read: &dyn meta::Read| {
+            meta::resolve(read, &caller, path)?.map_or(Ok(false), |it| it.restores_directory(read, &caller, mode))
+        };
+        self.handle.read(restores).await
+    }
+
     fn journals(&self, creation: Creation) -> bool {
         creation != Creation::default() && self.shared().feature_level() >= meta::LEVEL_TEAMS
     }
@@ -76,6 +98,18 @@ impl FileSystem {
         Box::pin(self.keep_tags(principal, &mut op, false)).await?;
         let has_patches = self.shared().feature_level() >= meta::LEVEL_OPEN_FILES;
         self.begin_as(if has_patches { NativeOp::BeginPatch } else { NativeOp::Begin }, principal, operation, op).await
+    }
+
+    /// Like [`FileSystem::begin_patch`], for a change that mounts cannot merge with others.
+    pub async fn begin_edit(
+        &self,
+        principal: &Principal,
+        operation: Option<OperationId>,
+        mut op: BeginGeneration,
+    ) -> Result<(Status, InodeId), Error> {
+        Box::pin(self.keep_tags(principal, &mut op, false)).await?;
+        let has_edits = self.shared().feature_level() >= meta::LEVEL_EDITS;
+        self.begin_as(if has_edits { NativeOp::BeginEdit } else { NativeOp::Begin }, principal, operation, op).await
     }
 
     async fn begin_as(
@@ -132,27 +166,32 @@ impl FileSystem {
         container: ContainerId,
         completion: Completion,
     ) -> Result<Option<Status>, Error> {
-        self.commit_fenced_draft(principal, operation, path, container, completion, None).await
+        self.commit_draft_in(principal, operation, path, container, completion, CommitSession::None).await
     }
 
-    /// Like [`FileSystem::commit_draft`], but an unsealed draft is refused if the session `fence` has ended.
-    pub async fn commit_fenced_draft(
+    /// Like [`FileSystem::commit_draft`], on behalf of a session.
+    pub async fn commit_draft_in(
         &self,
         principal: &Principal,
         operation: Option<OperationId>,
         path: &GfsPath,
         container: ContainerId,
         completion: Completion,
-        fence: Option<SessionId>,
+        session: CommitSession,
     ) -> Result<Option<Status>, Error> {
-        if let Some(session) = fence {
-            // The writer still has the file open.
-            self.shared().sessions.lock().hold(session, container);
-        }
+        let op = match session {
+            CommitSession::Fence(session) => {
+                // The writer still has the file open.
+                self.shared().sessions.lock().hold(session, container);
+                fenced(Some(session), NativeOp::Commit(container, completion))
+            }
+            CommitSession::Claim(session) if self.shared().feature_level() >= meta::LEVEL_CLAIMS => {
+                Op::Session(session, SessionOp::Claim(container, completion))
+            }
+            CommitSession::Claim(_) | CommitSession::None => Op::Native(NativeOp::Commit(container, completion)),
+        };
         let _guard = self.reload_target(principal, container).await?;
-        if let Done::Inode(_) =
-            self.submit(principal, operation, fenced(fence, NativeOp::Commit(container, completion))).await?
-        {
+        if let Done::Inode(_) = self.submit(principal, operation, op).await? {
             self.shared().uploads.lock().finish(container);
             self.shared().streams.lock().forget(container);
         }

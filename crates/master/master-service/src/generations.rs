@@ -10,7 +10,7 @@ use super::responses::{done_response, entry, failure};
 use super::{path, require_principal};
 use crate::background::Services;
 use master_fs::store_uploads::LEVEL_TRANSFERS;
-use master_fs::{FileSystem, persist_delay};
+use master_fs::{CommitSession, FileSystem, persist_delay};
 use master_shared::error::Error;
 use meta::{BeginGeneration, Completion, Condition, CreateFile, ExpireIncomplete, Headers, NativeOp, Op, Reject};
 use prost::Message;
@@ -42,6 +42,7 @@ impl Generations for Services {
             match request.append {
                 true => self.begin_append(&principal, operation, parse_begin(request)?).await,
                 false if request.patch => self.begin_patch(&principal, operation, parse_begin(request)?).await,
+                false if request.edit => self.begin_edit(&principal, operation, parse_begin(request)?).await,
                 false => self.begin_draft_with(&principal, operation, parse_begin(request)?, creation).await,
             }
         };
@@ -74,9 +75,9 @@ impl Generations for Services {
         let (principal, request) = (require_principal(&request)?, request.into_inner());
         let operation = request.operation.map(convert::operation_id::from_admin);
         let committed = async {
-            let fence = parse_fence(request.completion.as_ref())?;
+            let session = parse_session(request.completion.as_ref())?;
             let (path, container, completion) = parse_completion(self, request.completion)?;
-            self.commit_fenced_draft(&principal, operation, &path, container, completion, fence).await
+            self.commit_draft_in(&principal, operation, &path, container, completion, session).await
         };
         Ok(Response::new(match committed.await {
             Ok(status) => EntryResponse { failure: None, entry: status.map(|status| entry(self.shared(), &status)) },
@@ -155,6 +156,16 @@ fn container(file: i64) -> Result<ContainerId, Error> {
 
 fn parse_fence(completion: Option<&wire::Completion>) -> Result<Option<meta::SessionId>, Error> {
     completion.filter(|it| !it.session.is_empty()).map(|it| super::sessions::session_id(&it.session)).transpose()
+}
+
+fn parse_session(completion: Option<&wire::Completion>) -> Result<CommitSession, Error> {
+    if let Some(fence) = parse_fence(completion)? {
+        return Ok(CommitSession::Fence(fence));
+    }
+    match completion.filter(|it| !it.claimant.is_empty()) {
+        Some(completion) => super::sessions::session_id(&completion.claimant).map(CommitSession::Claim),
+        None => Ok(CommitSession::None),
+    }
 }
 
 fn parse_begin(request: BeginGenerationRequest) -> Result<BeginGeneration, Error> {

@@ -40,6 +40,7 @@ pub fn entry_with(shared: &Shared, info: FileInfo, status: &Status) -> Entry {
         patch_origin: extension.patch_origin.map_or(0, |origin| origin.file().to_wire()),
         stable_for_ms: 0,
         stored_unix_ms: inode.modified_in_store().map(|time| time.0),
+        has_remembered_rights: false,
         is_stored_estimated: inode.is_store_time_estimated(),
         is_in_table_log: false,
         storage: Default::default(),

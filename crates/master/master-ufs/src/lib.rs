@@ -6,5 +6,6 @@ pub mod ledger;
 pub mod opener;
 mod probe;
 pub mod rename_lookups;
+mod shared_directory;
 pub mod stores;
 pub mod tasks;

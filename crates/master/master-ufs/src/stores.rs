@@ -3,8 +3,10 @@
 use super::opener::Opener;
 use crate::ledger::Ledger;
 use crate::rename_lookups::PendingRenames;
+use crate::shared_directory::SharedDirectory;
 use hashbrown::HashMap;
 use master_shared::Shared;
+use master_shared::error::Error;
 use master_shared::ufs_task::TaskError;
 use meta::{Mount, StoreCapabilities};
 use parking_lot::Mutex;
@@ -13,7 +15,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use types::{ErrorKind, Monotonic, MountId, Quirks, Reason, Secret};
-use ufs::{LayerOptions, Reachability, StoreUri, UfsError, UnderStore, UploadRecorder};
+use ufs::{LayerOptions, LocalStore, Reachability, StoreUri, UfsError, UnderStore, UploadRecorder};
 
 /// Context under which a mount's secrets are sealed at rest.
 pub const SECRET_CONTEXT: &str = "mount-secret";
@@ -34,6 +36,7 @@ struct OpenStore {
     reachability: Arc<Reachability>,
     /// The revision of the mount's settings with which the store was opened. `None` for a store that a test has set.
     revision: Option<u32>,
+    directory: Option<Arc<SharedDirectory>>,
 }
 
 impl Stores {
@@ -49,7 +52,8 @@ impl Stores {
     /// Sets the store of a mount, for tests.
     #[cfg(any(test, feature = "test-support"))]
     pub fn put(&self, id: MountId, store: Arc<dyn UnderStore>) {
-        let open = OpenStore { direct: store.clone(), store, reachability: Arc::default(), revision: None };
+        let open =
+            OpenStore { direct: store.clone(), store, reachability: Arc::default(), revision: None, directory: None };
         self.open.lock().insert(id, open);
     }
 
@@ -117,6 +121,12 @@ impl Stores {
         })
     }
 
+    /// Returns the identity of a local store's directory, if this master uses it and the namespace records another.
+    pub fn unrecorded_directory(&self, id: MountId) -> Result<Option<u64>, Error> {
+        let directory = self.open.lock().get(&id).and_then(|open| open.directory.clone());
+        directory.map_or(Ok(None), |directory| directory.unrecorded())
+    }
+
     /// Returns the recorded quirks of a mount, and those that this master has yet to record.
     pub fn quirks(&self, mount: &Mount) -> Quirks {
         let recorded = mount.store_capabilities();
@@ -152,7 +162,11 @@ impl Stores {
                 message: format!("{id} is no longer mounted"),
             })?;
         let opener = Opener { clock: self.shared.clock.clone(), entropy: self.shared.entropy.clone() };
-        let store = ufs::open(&mount.uri, &mount.properties, &self.unseal(&mount)?).map_err(store_error)?;
+        let directory = SharedDirectory::of(&self.shared, &mount).map(Arc::new);
+        let store: Arc<dyn UnderStore> = match &directory {
+            Some(guard) => Arc::new(LocalStore::guarded(&guard.directory, guard.clone())),
+            None => ufs::open(&mount.uri, &mount.properties, &self.unseal(&mount)?).map_err(store_error)?,
+        };
         let recorded = mount.store_capabilities();
         if let Some(learned) = store.learned_quirks() {
             learned.add(recorded.quirks);
@@ -168,8 +182,13 @@ impl Stores {
         let layered =
             opener.layered(store.clone(), options).metered(meter).rate_limited(self.shared.rates.limits.clone(), id);
         let reachability = Arc::clone(layered.reachability());
-        let store =
-            OpenStore { store: Arc::new(layered), direct: store, reachability, revision: Some(recorded.revision) };
+        let store = OpenStore {
+            store: Arc::new(layered),
+            direct: store,
+            reachability,
+            revision: Some(recorded.revision),
+            directory,
+        };
         open.insert(id, store.clone());
         Ok(store)
     }

@@ -6,6 +6,7 @@ use crate::key::StateKey;
 use crate::lock::is_locked;
 use crate::op::sync::{has_new_attributes, is_fully_persisted, is_same_version};
 use crate::permission::Caller;
+use crate::placeholder::is_abandoned_placeholder;
 use crate::read::{by_inode, intents, mount, pins};
 use crate::record::{Counters, Inode, Intent, Node, Record};
 use crate::rights::inherit::is_inherited;
@@ -178,8 +179,8 @@ pub fn may_differ(inode: &Inode, found: &UfsEntry) -> bool {
     !has_same_content || has_new_attributes(inode, found) || inode.time_change(found).is_some()
 }
 
-/// Compares one path. An unpersisted file never differs, a locked inode is never deleted, and a directory is deleted
-/// only after all its entries.
+/// Compares one path. An unpersisted file differs only if it is an abandoned placeholder. A locked inode is never
+/// deleted, and a directory is deleted only after all its entries.
 pub(crate) fn difference(
     read: &dyn Read,
     mount: MountId,
@@ -202,6 +203,7 @@ pub(crate) fn difference(
     let time_change =
         found.as_ref().filter(|_| feature_level >= LEVEL_STORE_TIMES).and_then(|it| inode.time_change(it));
     let differs = match (&inode.node, found) {
+        (Node::File(_), Some(_)) if is_abandoned_placeholder(read, inode)? => true,
         (Node::File(file), _) if !is_fully_persisted(file) => false,
         (Node::File(file), Some(found)) => {
             let has_changed = found.directory || !is_same_version(inode, file, found) || has_other_attributes(found);

@@ -68,3 +68,13 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &RecordCapabilities) -> Outcome
     step.txn.put(Family::Mounts, mount_key(mount.id), &mount);
     Ok(Done::Mount(mount.id))
 }
+
+/// Records the identity of a local store's directory in the root of its mount. Does nothing if the mount is gone.
+pub(crate) fn record_directory(step: &mut Step<'_, '_>, mount: MountId, identity: u64) -> Outcome {
+    step.caller.check_superuser("record the directory of a store")?;
+    let Some(mount) = step.index.mounts.get(&mount) else { return NOTHING };
+    let resolved = step.walk_unchecked(&mount.path)?;
+    let root = resolved.found(&mount.path)?;
+    step.edit(root, |inode| inode.extend(|extension| extension.store_directory = Some(identity)))?;
+    NOTHING
+}

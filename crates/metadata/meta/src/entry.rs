@@ -19,7 +19,7 @@ use types::{
 };
 
 /// The highest feature level that this release supports. A feature level is a version of the apply logic.
-pub const MAX_FEATURE_LEVEL: u32 = 24;
+pub const MAX_FEATURE_LEVEL: u32 = 25;
 /// The feature level of a new journal, regardless of the release that created it. [`RaiseRules`] raises it.
 pub const FIRST_FEATURE_LEVEL: u32 = 1;
 /// From this level, requesting a persist that is waiting for a retry cancels the retry delay.
@@ -93,6 +93,14 @@ pub const LEVEL_PREFIX_RIGHTS: u32 = 24;
 pub const LEVEL_SUSPENDED_LOGINS: u32 = 24;
 /// Loads can name zones, and the usage history has the bytes that cross zones.
 pub const LEVEL_ZONES: u32 = 24;
+/// From this level, a private directory that has vanished from a bucket gets its rights back when it is created again.
+pub const LEVEL_PRIVATE_DIRECTORIES: u32 = 25;
+/// From this level, a draft records that it edits its file, even if it is neither an append nor a patch.
+pub const LEVEL_EDITS: u32 = 25;
+/// From this level, a placeholder records its session, and yields to a stored object once that has ended.
+pub const LEVEL_CLAIMS: u32 = 25;
+/// From this level, buckets at different endpoints do not overlap, and a local store's directory is recorded.
+pub const LEVEL_STORE_IDENTITY: u32 = 25;
 
 /// The ids that the leader reserves for the inodes that an entry may create: `count` inode ids starting at `inode`, and
 /// `count` containers starting at `container`. A rejected entry consumes them too.

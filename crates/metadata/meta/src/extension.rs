@@ -4,6 +4,7 @@ use crate::native::{Draft, Placement};
 use crate::record::Inode;
 use crate::retention::{Retention, ancestor_acls, set_ancestor_acls};
 use crate::rights::TableId;
+use crate::session::SessionId;
 use crate::store_time::StoreTime;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -63,11 +64,16 @@ pub struct Extension {
     /// The table of remembered rights that the inode took over from an earlier inode of its name.
     pub rights_table: Option<TableId>,
     /// The generation has changed its predecessor in place and kept its length, and this is the first generation of
-    /// that chain. Set from [`crate::LEVEL_OPEN_FILES`] on.
+    /// that chain. Any other edit starts a chain of its own. Set from [`crate::LEVEL_OPEN_FILES`] on.
     pub patch_origin: Option<ContainerId>,
     /// The directory counts as persisted because an upload or a rename was about to create it, but nothing in it has
     /// been seen in the store. Set from [`crate::LEVEL_PRESUMED_DIRECTORIES`] on.
     pub presumed: bool,
+    /// The session that has committed this generation as its placeholder. Set from [`crate::LEVEL_CLAIMS`] on.
+    pub claimant: Option<SessionId>,
+    /// On the root of a local store: identifies the directory that a leader has last used. Set from
+    /// [`crate::LEVEL_STORE_IDENTITY`] on.
+    pub store_directory: Option<u64>,
 }
 
 /// The former location of a replaced generation, and the cluster age at which it was replaced.
@@ -103,6 +109,8 @@ pub(crate) enum Field {
     RightsTable(TableId),
     PatchOrigin(ContainerId),
     Presumed,
+    Claimant(SessionId),
+    StoreDirectory(u64),
 }
 
 impl Extension {
@@ -115,7 +123,7 @@ impl Extension {
     pub(crate) fn is_reloadable(&self) -> bool {
         let without_times = Extension { changed: None, store_time: None, follows_time: false, ..self.clone() };
         let without_rights = Extension { acl: Acl::EMPTY, rights_table: None, follows_store: false, ..without_times };
-        Extension { headers: None, dropped_name: None, patch_origin: None, ..without_rights } == *UNSET
+        Extension { headers: None, dropped_name: None, patch_origin: None, claimant: None, ..without_rights } == *UNSET
     }
 
     pub(crate) fn into_fields(self) -> Vec<Field> {
@@ -143,6 +151,8 @@ impl Extension {
             self.rights_table.map(Field::RightsTable),
             self.patch_origin.map(Field::PatchOrigin),
             self.presumed.then_some(Field::Presumed),
+            self.claimant.map(Field::Claimant),
+            self.store_directory.map(Field::StoreDirectory),
         ];
         fields.into_iter().flatten().collect()
     }
@@ -169,6 +179,8 @@ impl Extension {
             Field::RightsTable(table) => self.rights_table = Some(table),
             Field::PatchOrigin(container) => self.patch_origin = Some(container),
             Field::Presumed => self.presumed = true,
+            Field::Claimant(session) => self.claimant = Some(session),
+            Field::StoreDirectory(identity) => self.store_directory = Some(identity),
             Field::Acl(acl) => self.acl = acl,
             Field::AncestorAcls(acls) => {
                 if let Some(retention) = &mut self.retention {
@@ -190,6 +202,11 @@ impl Inode {
     /// origin, the shorter is a prefix of the longer.
     pub fn origin(&self) -> ContainerId {
         self.extension().origin.unwrap_or(self.container)
+    }
+
+    /// Returns whether this draft is an append, a patch or another edit, and not a new content for its name.
+    pub fn is_edit(&self) -> bool {
+        self.extension().origin.is_some() || self.extension().patch_origin.is_some()
     }
 
     /// Changes the optional fields. An inode that is left with none keeps its older record version.

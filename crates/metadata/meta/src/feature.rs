@@ -1,10 +1,11 @@
 //! The features that journal entries need, and the level at which each becomes available.
 
 use crate::entry::{
-    FIRST_FEATURE_LEVEL, LEVEL_BATCHES, LEVEL_CACHE_RULES, LEVEL_CORRECTED_CLOCK, LEVEL_CREDENTIALS, LEVEL_EXPIRY,
-    LEVEL_FRESHNESS, LEVEL_JOBS, LEVEL_LOADED_HEADERS, LEVEL_NATIVE, LEVEL_OBJECTS, LEVEL_OPEN_FILES, LEVEL_PINS,
-    LEVEL_PREFIX_RIGHTS, LEVEL_REASONS, LEVEL_REPAIRS, LEVEL_SESSIONS, LEVEL_STORES, LEVEL_TABLES, LEVEL_TEAMS,
-    LEVEL_TOKEN_INDEX, LEVEL_UFS_SAFETY, LEVEL_USAGE, LEVEL_WORKERS, LEVEL_ZONES,
+    FIRST_FEATURE_LEVEL, LEVEL_BATCHES, LEVEL_CACHE_RULES, LEVEL_CLAIMS, LEVEL_CORRECTED_CLOCK, LEVEL_CREDENTIALS,
+    LEVEL_EDITS, LEVEL_EXPIRY, LEVEL_FRESHNESS, LEVEL_JOBS, LEVEL_LOADED_HEADERS, LEVEL_NATIVE, LEVEL_OBJECTS,
+    LEVEL_OPEN_FILES, LEVEL_PINS, LEVEL_PREFIX_RIGHTS, LEVEL_REASONS, LEVEL_REPAIRS, LEVEL_SESSIONS,
+    LEVEL_STORE_IDENTITY, LEVEL_STORES, LEVEL_TABLES, LEVEL_TEAMS, LEVEL_TOKEN_INDEX, LEVEL_UFS_SAFETY, LEVEL_USAGE,
+    LEVEL_WORKERS, LEVEL_ZONES,
 };
 
 /// A group of operations that a leader may propose only from one feature level on.
@@ -52,6 +53,9 @@ impl Feature {
     pub const ZONES: Feature = Feature::new(LEVEL_ZONES, "loads into zones");
     pub const STORE_PROFILES: Feature = Feature::new(LEVEL_PREFIX_RIGHTS, "namespaces with an AWS profile");
     pub const COLONS_IN_ACLS: Feature = Feature::new(LEVEL_PREFIX_RIGHTS, "ACL names with colons");
+    pub const EDITS: Feature = Feature::new(LEVEL_EDITS, "marks on edits");
+    pub const CLAIMS: Feature = Feature::new(LEVEL_CLAIMS, "placeholders that belong to a session");
+    pub const STORE_DIRECTORIES: Feature = Feature::new(LEVEL_STORE_IDENTITY, "recorded directories of local stores");
 
     const fn new(level: u32, name: &'static str) -> Feature {
         Feature { level, name }

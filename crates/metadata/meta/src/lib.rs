@@ -38,6 +38,7 @@ mod op;
 mod outcomes;
 mod permission;
 mod pinners;
+mod placeholder;
 mod read;
 mod record;
 mod reject;
@@ -108,6 +109,7 @@ pub use op::set_attribute::{MAX_RECURSIVE_INODES, StoreChange, attribute_keys, s
 pub use op::sync::has_new_attributes;
 pub use permission::Caller;
 pub use pinners::{Pinners, check_forced_free, pinners};
+pub use placeholder::is_abandoned_placeholder;
 pub use read::*;
 pub use record::*;
 pub use reject::Reject;

@@ -63,6 +63,11 @@ pub enum NativeOp {
     /// Like `CreateDirectoryWith`, for a marker. S3 requests no rights, so remembered ones apply again. Proposed only
     /// from [`crate::LEVEL_PREFIX_RIGHTS`] on.
     CreatePrefix(CreateDirectory, Creation),
+    /// Like `Begin`, for a draft that changes a part of the generation in its condition, and cannot be merged.
+    /// Proposed only from [`crate::LEVEL_EDITS`] on.
+    BeginEdit(BeginGeneration),
+    /// Records the identity of a local store's directory. Proposed only from [`crate::LEVEL_STORE_IDENTITY`] on.
+    RecordStoreDirectory(MountId, u64),
 }
 
 /// The headers of one generation, as read from the under store.

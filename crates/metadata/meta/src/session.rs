@@ -3,7 +3,7 @@
 use crate::fence::{Fence, parse_fence_key};
 use crate::key::{StateKey, malformed, parse_u64};
 use crate::lock::{InodeLocks, Lock, LockOwner, LockRange};
-use crate::native::NativeOp;
+use crate::native::{Completion, NativeOp};
 use crate::record::Record;
 use crate::store::{Family, Read, StoreError};
 use crate::txn::{fetch, for_each_between};
@@ -13,7 +13,7 @@ use smol_str::SmolStr;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
-use types::{InodeId, IntentId};
+use types::{ContainerId, InodeId, IntentId};
 
 /// The id of a session, which its client chooses at random. Knowing the id is the permission to use the session, so it
 /// is never printed.
@@ -61,6 +61,9 @@ pub enum SessionOp {
     /// A seal or commit that fails if the session has ended. The commit of a sealed draft proceeds regardless, and
     /// from [`crate::LEVEL_OPEN_FILES`] on the session's locks stay in force until then.
     Fenced(NativeOp),
+    /// Commits an empty, cache-only draft as this session's placeholder, even if the session has ended. Proposed only
+    /// from [`crate::LEVEL_CLAIMS`] on.
+    Claim(ContainerId, Completion),
 }
 
 /// Returns a session, or `None` if it has ended or was never opened.

@@ -1,7 +1,40 @@
 //! Compares the addresses of under stores, for mounts and for the locations of tables.
 
+use crate::entry::LEVEL_STORE_IDENTITY;
+use crate::record::Mount;
+use crate::reject::Reject;
+use crate::step::Step;
+use types::Endpoint;
+
+impl Step<'_, '_> {
+    /// Returns another mount whose store may share objects with that of `mount`.
+    pub fn overlapping_mount(&self, mount: &Mount) -> Option<&Mount> {
+        let compares_endpoints = self.counters.rules >= LEVEL_STORE_IDENTITY;
+        let mut others = self.index.mounts.values().filter(|other| other.id != mount.id);
+        others
+            .find(|other| overlap(&other.uri, &mount.uri) && !(compares_endpoints && differ_in_endpoint(other, mount)))
+    }
+
+    /// Fails if the new endpoint of a mount would make it overlap another.
+    pub fn check_new_endpoint(&self, mount: &Mount) -> Result<(), Reject> {
+        let Some(other) = self.overlapping_mount(mount).filter(|_| self.counters.rules >= LEVEL_STORE_IDENTITY) else {
+            return Ok(());
+        };
+        Err(Reject::Refused(format!(
+            "cannot change the endpoint of {}: it would overlap {}, which mounts {}; delete one of the two namespaces",
+            mount.path, other.path, other.uri
+        )))
+    }
+}
+
+/// A mount that has recorded no endpoint may be at any.
+fn differ_in_endpoint(one: &Mount, other: &Mount) -> bool {
+    let endpoint = |mount: &Mount| Endpoint::recorded(|key| mount.properties.get(key));
+    endpoint(one).zip(endpoint(other)).is_some_and(|(one, other)| one != other)
+}
+
 /// Returns whether one of two normalised under-store URIs contains the other.
-pub(crate) fn overlap(one: &str, other: &str) -> bool {
+fn overlap(one: &str, other: &str) -> bool {
     match (split_azure(one), split_azure(other)) {
         (Some((bucket, path)), Some((other_bucket, other_path))) => {
             may_be_same_bucket(bucket, other_bucket) && paths_overlap(path, other_path)

@@ -264,7 +264,8 @@ impl Host for MountHost<'_> {
             let draft = match basis {
                 Basis::Append => files.begin_append(&status.path, &current, begin).await?,
                 Basis::Patch => files.begin_patch(&status.path, status.file, begin).await?,
-                Basis::Replace | Basis::Overwrite => files.begin(&status.path, begin).await?,
+                Basis::Replace => files.begin_edit(&status.path, status.file, begin).await?,
+                Basis::Overwrite => files.begin(&status.path, begin).await?,
             };
             Ok(Stream { pipeline: Pipeline::new(draft), path: status.path.clone() })
         })

@@ -101,8 +101,13 @@ impl Vfs {
         // Masters pass the setgid bit on only from feature level 18.
         let mode = Mode::new(mode.requested.bits() | (parent.entry().status.mode.bits() & SETGID));
         let options = MakeDirectory { recursive: false, allow_exists: false, mode };
-        let entry = files.make_directory(&path, options).await.map_err(errno)?;
-        Ok(self.entry_attributes(&*self.adopt(caller, &parent, entry).await))
+        let made = files.make_or_restore_directory(&path, options).await.map_err(errno)?;
+        // The caller's group must not replace the one to which a private directory was restricted.
+        let node = match made.has_remembered_rights {
+            true => self.remember_new(&parent, made.entry),
+            false => self.adopt(caller, &parent, made.entry).await,
+        };
+        Ok(self.entry_attributes(&node))
     }
 
     pub async fn symlink(&self, caller: Caller, parent: INodeNo, name: &OsStr, target: &OsStr) -> Result<Attributes> {
@@ -211,7 +216,10 @@ impl Vfs {
             block_bytes: None,
         };
         let begin = Begin { write, condition: Condition::Absent, ..Begin::default() };
-        let draft = files.with_umask(mode.umask).begin(&path, begin).await.map_err(errno)?;
+        let mut draft = files.with_umask(mode.umask).begin(&path, begin).await.map_err(errno)?;
+        if let Some(session) = self.session.id() {
+            draft.claim_for(session);
+        }
         let entry = Box::pin(draft.commit(Commit::default())).await.map_err(errno)?;
         let node = self.adopt(caller, &parent, entry).await;
         self.note_creation(caller, &node);
@@ -242,8 +250,12 @@ impl Vfs {
                 Err(error) => tracing::debug!(%error, "a new entry keeps the group that the master chose"),
             }
         }
+        self.remember_new(parent, entry)
+    }
+
+    fn remember_new(&self, parent: &Node, mut entry: Entry) -> Arc<Node> {
         // Only lookups and listings report this.
-        entry.is_in_table_log = directory.is_in_table_log;
+        entry.is_in_table_log = parent.entry().is_in_table_log;
         parent.invalidate();
         self.nodes.remember(parent.id, Arc::new(entry), Instant::now())
     }

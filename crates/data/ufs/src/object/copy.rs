@@ -13,7 +13,6 @@ use super::multipart::{Multipart, PART_BYTES_MAX, Receipt, Target, is_conflict, 
 use super::provider::{Protocol, may_drop_tags};
 use super::request::{Call, Head};
 use super::s3::host_of;
-use super::transport::text;
 use super::{Bucket, ObjectStore, azure, bare_tag, header_tag, xml};
 use crate::error::{Failure, UfsError, Verb};
 use crate::headers::CONTENT_HEADERS;
@@ -60,11 +59,6 @@ impl Bucket {
         let is_tag_opaque = self.has_kms_key(source) || has("server-side-encryption-customer-algorithm");
         let has_md5_form = matches!(&source.version.fingerprint, Some(Fingerprint::Etag(tag)) if looks_like_md5(tag));
         (has_md5_form && !is_tag_opaque) || has("missing-meta")
-    }
-
-    fn has_kms_key(&self, object: &Head) -> bool {
-        let algorithm = text(&object.headers, &self.provider.header("server-side-encryption"));
-        algorithm.is_some_and(|algorithm| algorithm.to_ascii_lowercase().contains("kms"))
     }
 }
 
@@ -301,21 +295,8 @@ impl CopyJob<'_> {
         Err(self.store.bucket.error(Verb::Copy, self.to, Failure::Contradiction { words: message }))
     }
 
-    /// Returns the headers that every copy would otherwise reset to the bucket's defaults.
     fn storage_headers(&self) -> HeaderMap {
-        let bucket = &self.store.bucket;
-        let options = &bucket.options;
-        let mut headers = self.vendor_headers(&["storage-class", "website-redirect-location"]);
-        // A source with a KMS key keeps it. Otherwise the mount's encryption, if any, is at least as strong.
-        let is_unconfigured = options.encryption.is_empty() && options.customer_key.is_empty();
-        if is_unconfigured || bucket.has_kms_key(&self.source) {
-            headers.extend(self.vendor_headers(&["server-side-encryption"]));
-        } else {
-            headers.extend(options.encryption.clone());
-            headers.extend(options.customer_key.clone());
-        }
-        headers.extend(options.acl.clone());
-        headers
+        self.store.bucket.copy_headers(&self.source)
     }
 
     /// Returns the headers and tags that a single-request copy keeps by itself, but a multipart copy does not.
@@ -328,8 +309,8 @@ impl CopyJob<'_> {
     }
 
     fn metadata_headers(&self) -> HeaderMap {
-        let mut headers = self.vendor_headers(&["meta-"]);
-        headers.extend(self.source_headers(|name| CONTENT_HEADERS.contains(&name)));
+        let mut headers = self.store.bucket.vendor_headers(&self.source, &["meta-"]);
+        headers.extend(self.source.select(|name| CONTENT_HEADERS.contains(&name)));
         headers
     }
 
@@ -343,19 +324,6 @@ impl CopyJob<'_> {
         let read = || bucket.tags(Verb::Copy, self.from);
         let tags = policy.run(Verb::Copy, self.from, RequestCost::Metadata, read).await?;
         self.store.tagging_header(self.to, &encode_tags(&tags))
-    }
-
-    /// Returns the source's vendor headers whose names continue with one of `stems`.
-    fn vendor_headers(&self, stems: &[&str]) -> HeaderMap {
-        let prefix = self.store.bucket.provider.header_prefix;
-        self.source_headers(|name| {
-            name.strip_prefix(prefix).is_some_and(|rest| stems.iter().any(|stem| rest.starts_with(stem)))
-        })
-    }
-
-    fn source_headers(&self, is_wanted: impl Fn(&str) -> bool) -> HeaderMap {
-        let selected = self.source.headers.iter().filter(|(name, _)| is_wanted(name.as_str()));
-        selected.map(|(name, value)| (name.clone(), value.clone())).collect()
     }
 }
 

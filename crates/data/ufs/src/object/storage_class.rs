@@ -70,6 +70,11 @@ impl StorageClasses {
         name.to_owned()
     }
 
+    /// Returns whether an object of this class cannot be read until it is restored.
+    pub fn needs_restore(&self, class: &str) -> bool {
+        matches!(self.s3_name(class).as_str(), "GLACIER" | "DEEP_ARCHIVE")
+    }
+
     /// Records an object of a listing. Its key includes the mount's prefix.
     pub fn record_listed(&self, object: &ObjectVersion, class: Option<&str>) {
         self.record(&object.key, object.fingerprint.as_ref(), class, Source::Listing);

@@ -23,7 +23,7 @@ use http::{HeaderMap, HeaderValue, Method};
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use types::{Fingerprint, Quirk};
 
 /// When the memory budget is exhausted, a writer with this many parts in flight waits for them instead of spilling.
@@ -38,6 +38,8 @@ pub(super) struct ObjectWriter {
     options: WriteOptions,
     /// The caller's and the mount's headers for the new object.
     headers: HeaderMap,
+    /// The encryption, storage class and ACL are chosen at the first request, because an edit needs a lookup for them.
+    lacks_storage_headers: bool,
     buffer: PartBuffer,
     upload: Option<Multipart>,
     /// The turn of a single PUT, once it has waited for one.
@@ -60,9 +62,8 @@ pub(super) struct ObjectWriter {
 
 impl ObjectWriter {
     pub fn new(store: &ObjectStore, key: &Key, options: WriteOptions) -> Result<ObjectWriter, UfsError> {
-        let mut headers = store.content_request_headers(key, &options.headers)?;
-        headers.extend(store.bucket.options.new_object_headers());
-        Ok(ObjectWriter::with_headers(store, key, options, headers))
+        let headers = store.content_request_headers(key, &options.headers)?;
+        Ok(ObjectWriter { lacks_storage_headers: true, ..ObjectWriter::with_headers(store, key, options, headers) })
     }
 
     /// Returns a writer that only completes `upload`, whose parts have `length` bytes in all.
@@ -87,6 +88,7 @@ impl ObjectWriter {
             key,
             options,
             headers,
+            lacks_storage_headers: false,
             buffer,
             upload: None,
             slot: None,
@@ -104,6 +106,24 @@ impl ObjectWriter {
             return Ok(());
         }
         Err(self.error(Failure::BadRequest { words: "the upload has ended or failed; write the file again".into() }))
+    }
+
+    /// Completes the headers of the new object. Returns whether that took a lookup, which has also checked the condition.
+    async fn add_storage_headers(&mut self) -> Result<bool, UfsError> {
+        if !std::mem::take(&mut self.lacks_storage_headers) {
+            return Ok(false);
+        }
+        let ObjectStore { bucket, policy } = &self.store;
+        let WriteOptions { is_edit, condition, .. } = &self.options;
+        if !is_edit || !matches!(condition, Condition::Is(_)) {
+            self.headers.extend(bucket.options.new_object_headers());
+            return Ok(false);
+        }
+        let look_up = || bucket.head(Verb::Write, &self.key);
+        let base = Box::pin(policy.run(Verb::Write, &self.key, RequestCost::Metadata, look_up)).await?;
+        bucket.check_found(&self.key, condition, base.as_ref())?;
+        self.headers.extend(base.map(|base| bucket.edit_headers(&base)).unwrap_or_default());
+        Ok(true)
     }
 
     /// Returns how many more bytes the current part takes.
@@ -142,6 +162,7 @@ impl ObjectWriter {
         let upload = match self.upload.take() {
             Some(upload) => upload,
             None => {
+                self.add_storage_headers().await?;
                 let mut headers = self.headers.clone();
                 if self.store.bucket.provider.accepts_crc32c {
                     headers.insert("x-amz-checksum-algorithm", HeaderValue::from_static("CRC32C"));
@@ -175,13 +196,17 @@ impl ObjectWriter {
     async fn finish_single(&mut self) -> Result<ObjectInfo, UfsError> {
         self.wait_for_single_put().await;
         let slot = self.slot.take();
+        let is_checked = AtomicBool::new(self.add_storage_headers().await?);
         let part = self.take_part();
         let bucket = &self.store.bucket;
         let call = bucket.call(Verb::Write, Method::PUT, &self.key).headers(&self.headers);
         let call = part.attach(call);
         let is_exclusive = || self.options.condition == Condition::Absent && !bucket.has(Quirk::NoPutIfAbsent);
         let put = || async {
-            if !(is_exclusive() && (bucket.provider.enforces_conditions || bucket.exclusive_creates.are_enforced())) {
+            let is_enforced =
+                is_exclusive() && (bucket.provider.enforces_conditions || bucket.exclusive_creates.are_enforced());
+            // The lookup of an edit serves only the first attempt.
+            if !is_enforced && !is_checked.swap(false, Ordering::Relaxed) {
                 self.check_condition().await?;
             }
             call.send_if(Mutation::Put, &self.options.condition).await
@@ -309,6 +334,7 @@ impl ObjectWriter {
 
     /// Starts the upload with copies of these ranges of `source`.
     async fn copy_parts(&mut self, source: &ObjectVersion, ranges: Vec<Range<u64>>) -> Result<(), UfsError> {
+        self.add_storage_headers().await?;
         let begin =
             Multipart::begin(&self.store, Verb::Write, &self.key, self.headers.clone(), self.options.log.clone());
         let upload = self.upload.insert(begin.await?);

@@ -44,6 +44,13 @@ pub struct Args {
     json: bool,
 }
 
+/// The paths that the argument names. Only the typed one must exist: a wildcard's matches come from a listing, which
+/// may be older than a deletion.
+struct Roots {
+    typed: GfsPath,
+    paths: Vec<GfsPath>,
+}
+
 /// A number of files and their total size.
 #[derive(Clone, Copy, Default)]
 struct FileTotals {
@@ -100,9 +107,9 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
     let located = args.path.locate(context).await?;
     let fs = located.context.connect_at(&[&located.path]).await?;
     let path = &located.path.path;
-    let roots = wildcard::existing(&fs, &located.path).await?;
+    let roots = Roots { typed: path.clone(), paths: wildcard::existing(&fs, &located.path).await? };
     if !args.zones.names.is_empty() {
-        return load_zones(args, &fs, &roots).await;
+        return load_zones(args, &fs, &roots.paths).await;
     }
     let (budget, capacity_bytes) = empty_budget(&fs).await?;
     let unreadable = Unreadable::default();
@@ -181,12 +188,18 @@ fn print_plan(args: &Args, path: &GfsPath, plan: &LoadPlan, capacity_bytes: u64,
 }
 
 /// Streams the complete files below `roots`. Holds one listing response in memory per directory level.
-fn loadable_files(
-    fs: &FileSystem,
-    roots: &[GfsPath],
-) -> impl futures::Stream<Item = client::Result<FileStatus>> + use<> {
-    let client = fs.clone();
-    walk::below_all(fs, roots.to_vec(), walk::OnVanished::Fail)
+fn loadable_files(fs: &FileSystem, roots: &Roots) -> impl futures::Stream<Item = client::Result<FileStatus>> + use<> {
+    let (client, walker, typed) = (fs.clone(), fs.clone(), roots.typed.clone());
+    let below = move |root: GfsPath| {
+        let may_be_gone = root != typed;
+        // An error for the root itself comes before any entry.
+        walk::below(&walker, root, walk::OnVanished::Fail).enumerate().filter_map(move |(position, entry)| {
+            let is_gone = position == 0 && entry.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound);
+            std::future::ready((!(is_gone && may_be_gone)).then_some(entry))
+        })
+    };
+    futures::stream::iter(roots.paths.clone())
+        .flat_map(below)
         .try_filter(|file| std::future::ready(!file.folder && file.completed))
         .map_ok(move |file| client.seen_from_zone(&file).into_owned())
 }
@@ -197,7 +210,7 @@ fn is_missing(file: &FileStatus) -> bool {
 
 async fn plan_load(
     fs: &FileSystem,
-    roots: &[GfsPath],
+    roots: &Roots,
     budget: Budget,
     unreadable: &Unreadable,
 ) -> client::Result<LoadPlan> {
@@ -221,7 +234,7 @@ async fn plan_load(
 }
 
 /// Tells the workers that the cached files belong to the load, so that the missing ones do not replace them.
-async fn protect_cached_files(fs: &FileSystem, roots: &[GfsPath], plan: &LoadPlan) -> client::Result<()> {
+async fn protect_cached_files(fs: &FileSystem, roots: &Roots, plan: &LoadPlan) -> client::Result<()> {
     if plan.cached.bytes == 0 {
         return Ok(());
     }
@@ -244,7 +257,7 @@ async fn protect_cached_files(fs: &FileSystem, roots: &[GfsPath], plan: &LoadPla
 /// Errors: the tree can no longer be listed.
 async fn load(
     fs: &FileSystem,
-    roots: &[GfsPath],
+    roots: &Roots,
     plan: &LoadPlan,
     unreadable: &Unreadable,
 ) -> client::Result<(FileTotals, Vec<(GfsPath, String)>)> {
@@ -255,7 +268,7 @@ async fn load(
         if is_missing(&file) {
             let workers = fs.place_load(&file, &mut *budget.lock().await).await?;
             if let Err(error) = fs.load_onto(&file, &workers, |block| bar.inc(block.bytes)).await {
-                if !roots.contains(&file.path) && is_deleted_in_store(fs, &file, &error).await {
+                if file.path != roots.typed && is_deleted_in_store(fs, &file, &error).await {
                     return Ok((file, Ok(None)));
                 }
                 return Ok((file, Err(types::sentence(&error))));

@@ -279,7 +279,8 @@ impl Comparison {
         if !belongs_to_store {
             return;
         }
-        if !inode.is_in_store() {
+        // A placeholder is reported like a stored file. It stays if its session is still open.
+        if !inode.is_in_store() && inode.claimant().is_none() {
             // Inserting a directory again marks it as stored. A file that exists only here hides the object.
             names.extend((found.directory && inode.is_directory()).then_some((name, found)));
         } else if found.directory != inode.is_directory() {

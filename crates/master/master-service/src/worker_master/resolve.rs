@@ -328,6 +328,7 @@ pub(crate) fn describe(shared: &Shared, status: &FileStatus, file: &File, access
                 .flatten()
                 .collect(),
             base: None,
+            is_edit: resolved.inode.is_edit(),
             uploaded: file.closed.as_ref().map(|(fingerprint, length)| UploadedObject {
                 fingerprint: convert::fingerprint::to_wire(fingerprint.as_ref()),
                 length: *length,

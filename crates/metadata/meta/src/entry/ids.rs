@@ -76,23 +76,25 @@ impl Op {
     }
 }
 
+/// A system directory and its parent.
+const SYSTEM_INODES: usize = 2;
+
 impl NativeOp {
     /// Returns the number of inodes that the entry may create.
     pub fn id_count(&self) -> usize {
-        /// A system directory and its parent.
-        const SYSTEM_INODES: usize = 2;
         match self {
             NativeOp::Begin(_) | NativeOp::Settle(..) | NativeOp::CreateStaging => SYSTEM_INODES + 1,
             NativeOp::BeginAppend(_) | NativeOp::SettleInDoubt(..) => SYSTEM_INODES + 1,
             NativeOp::Seal(_, completion) | NativeOp::Commit(_, completion) => {
                 SYSTEM_INODES + usize::from(completion.depth)
             }
-            NativeOp::BeginWith(..) | NativeOp::BeginPatch(_) => SYSTEM_INODES + 1,
+            NativeOp::BeginWith(..) | NativeOp::BeginPatch(_) | NativeOp::BeginEdit(_) => SYSTEM_INODES + 1,
             NativeOp::CreateDirectoryWith(op, _) | NativeOp::CreatePrefix(op, _) => op.path.depth(),
             NativeOp::Symlink { .. } => 1,
             NativeOp::Abort(_)
             | NativeOp::ChangeObjects(_)
             | NativeOp::Discard(_)
+            | NativeOp::RecordStoreDirectory(..)
             | NativeOp::RemovePlaceholder(..)
             | NativeOp::Replace(_)
             | NativeOp::SetAcl(_)
@@ -111,6 +113,7 @@ impl SessionOp {
             // The directory of retired generations and its parent.
             SessionOp::Open { .. } => 2,
             SessionOp::Fenced(op) => op.id_count(),
+            SessionOp::Claim(_, completion) => SYSTEM_INODES + usize::from(completion.depth),
             SessionOp::Close | SessionOp::Lock { .. } | SessionOp::Unlock { .. } => 0,
         }
     }

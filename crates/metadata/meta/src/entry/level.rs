@@ -154,6 +154,8 @@ fn native(op: &NativeOp) -> Feature {
         | NativeOp::CreateStaging => Feature::NATIVE,
         NativeOp::BeginAppend(_) => Feature::APPENDS,
         NativeOp::BeginPatch(_) => Feature::PATCHES,
+        NativeOp::BeginEdit(_) => Feature::EDITS,
+        NativeOp::RecordStoreDirectory(_, _) => Feature::STORE_DIRECTORIES,
         NativeOp::SettleInDoubt(_, _) => Feature::UPLOADS_IN_DOUBT,
         NativeOp::RemovePlaceholder(_, _) => Feature::PLACEHOLDERS,
         NativeOp::SetAcl(op) => acl_change(&op.change),
@@ -208,6 +210,7 @@ fn session(op: &SessionOp) -> Feature {
             Feature::SESSIONS
         }
         SessionOp::Fenced(op) => Feature::SESSIONS.newer(native(op)),
+        SessionOp::Claim(_, _) => Feature::CLAIMS,
     }
 }
 

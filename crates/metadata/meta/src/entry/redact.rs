@@ -135,6 +135,7 @@ fn session(op: &mut SessionOp) {
         SessionOp::Fenced(op) => native(op),
         SessionOp::Open { description: _, timeout_ms: _ }
         | SessionOp::Close
+        | SessionOp::Claim(_, _)
         | SessionOp::Lock { inode: _, lock: _ }
         | SessionOp::Unlock { inode: _, owner: _, range: _ } => {}
     }
@@ -171,6 +172,8 @@ fn native(op: &mut NativeOp) {
         | NativeOp::CreateStaging
         | NativeOp::BeginAppend(_)
         | NativeOp::BeginPatch(_)
+        | NativeOp::BeginEdit(_)
+        | NativeOp::RecordStoreDirectory(_, _)
         | NativeOp::SettleInDoubt(_, _)
         | NativeOp::RemovePlaceholder(_, _)
         | NativeOp::ChangeObjects(_) => {}

@@ -3,7 +3,7 @@
 
 use crate::access::{Creation, Requested};
 use crate::effect::Done;
-use crate::entry::CreateDirectory;
+use crate::entry::{CreateDirectory, LEVEL_PRIVATE_DIRECTORIES};
 use crate::op::close_stream::reaches_store;
 use crate::record::{IntentKind, Node};
 use crate::step::{Outcome, Removal, Step};
@@ -25,6 +25,15 @@ pub(super) fn apply_with(step: &mut Step<'_, '_>, op: &CreateDirectory, creation
         }
         return Ok(Done::Inode(existing.inode.id));
     }
+    let mode = creation.unmasked_mode.unwrap_or(op.mode);
+    if step.counters.rules >= LEVEL_PRIVATE_DIRECTORIES
+        && resolved.find_private_directory(step.read(), step.caller, mode)?
+    {
+        // A caller that would accept an existing directory needs no permission on the parent.
+        let returning = if op.allow_exists { &resolved.missing[..] } else { resolved.missing_parents() };
+        step.check_new_below(&resolved, returning, &op.path, op.recursive)?;
+        return restore(step, &resolved, Requested::new(op.mode, creation));
+    }
     step.check_new(&resolved, &op.path, op.recursive)?;
     let directory = step.new_directory(&resolved.last().inode);
     let created =
@@ -40,8 +49,13 @@ pub(super) fn apply_prefix(step: &mut Step<'_, '_>, op: &CreateDirectory, creati
         return apply_with(step, op, creation);
     }
     step.check_new_below(&resolved, &resolved.missing, &op.path, op.recursive)?;
-    let created = step.create_parents(&resolved, &resolved.missing, Requested::new(op.mode, creation))?;
-    create_in_store(step, &resolved, created.last().expect("a name was missing"))
+    restore(step, &resolved, Requested::new(op.mode, creation))
+}
+
+/// Creates all missing directories with their remembered rights.
+fn restore(step: &mut Step<'_, '_>, resolved: &Resolved, requested: Requested) -> Outcome {
+    let created = step.create_parents(resolved, &resolved.missing, requested)?;
+    create_in_store(step, resolved, created.last().expect("a name was missing"))
 }
 
 fn create_in_store(step: &mut Step<'_, '_>, resolved: &Resolved, created: &ResolvedInode) -> Outcome {

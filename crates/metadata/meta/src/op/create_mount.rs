@@ -8,7 +8,6 @@ use crate::record::{Directory, Mount, Node};
 use crate::reject::Reject;
 use crate::step::{Outcome, Step};
 use crate::store::Family;
-use crate::store_overlap::overlap;
 use types::{GfsPath, Mode, MountId};
 
 pub(crate) const PUBLIC: Mode = Mode::new(0o755);
@@ -21,7 +20,9 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &CreateMount, mode: Mode) -> Ou
     if resolved.missing.is_empty() {
         return Err(Reject::AlreadyExists(path).into());
     }
-    if let Some(other) = step.index.mounts.values().find(|other| overlap(&other.uri, &op.spec.uri)) {
+    let id = MountId(step.log_index.0);
+    let mount = Mount::new(id, path.clone(), &op.spec, step.wall);
+    if let Some(other) = step.overlapping_mount(&mount) {
         let (new, old) = (&op.spec.uri, &other.uri);
         let reason = format!(
             "cannot mount {new} at {path}: {} already mounts {old}, and the two overlap; choose another prefix",
@@ -32,10 +33,9 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &CreateMount, mode: Mode) -> Ou
     let root = resolved.last();
     step.check_covered(root.mount, &resolved.missing_key(), &path)?;
 
-    let id = MountId(step.log_index.0);
     let directory = Directory { persisted: true, mount: Some(id), ..Directory::default() };
     step.create_path(&resolved, mode, Requested::without_acl(mode), Node::Directory(directory))?;
-    step.txn.put(Family::Mounts, mount_key(id), &Mount::new(id, path, &op.spec, step.wall));
+    step.txn.put(Family::Mounts, mount_key(id), &mount);
     step.effects.push(Effect::MountsChanged);
     Ok(Done::Mount(id))
 }

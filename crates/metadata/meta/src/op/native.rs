@@ -7,10 +7,11 @@ mod begin;
 mod commit;
 mod objects;
 mod patch;
-mod placeholder;
+pub(super) mod placeholder;
 mod symlink;
 
 use crate::access::Creation;
+use crate::capabilities;
 use crate::effect::Done;
 use crate::native::{Condition, Draft, NativeOp};
 use crate::op::rename::{self, Existing};
@@ -44,6 +45,8 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &NativeOp) -> Outcome {
         NativeOp::CreateStaging => Ok(Done::Inode(step.system_directory(SystemDirectory::Staging)?.inode.id)),
         NativeOp::BeginAppend(op) => append::begin(step, op),
         NativeOp::BeginPatch(op) => patch::begin(step, op),
+        NativeOp::BeginEdit(op) => patch::begin_edit(step, op),
+        NativeOp::RecordStoreDirectory(mount, identity) => capabilities::record_directory(step, *mount, *identity),
         NativeOp::SettleInDoubt(intent, found) => abort::settle_in_doubt(step, *intent, found),
     }
 }

@@ -38,6 +38,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, id: SessionId, op: &SessionOp) -> O
         SessionOp::Lock { inode, lock: wanted } => lock(step, id, *inode, wanted),
         SessionOp::Unlock { inode, owner, range } => unlock(step, id, *inode, *owner, *range),
         SessionOp::Fenced(op) => fenced(step, id, op),
+        SessionOp::Claim(container, completion) => native::placeholder::claim(step, id, *container, completion),
     }
 }
 

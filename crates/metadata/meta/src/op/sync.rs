@@ -1,10 +1,11 @@
-//! Updates an inode from the under store. Applies only to fully persisted inodes that have not changed since the lookup
-//! began; the next sync handles the rest.
+//! Updates an inode from the under store. Applies only to fully persisted inodes and abandoned placeholders that have
+//! not changed since the lookup began; the next sync handles the rest.
 
 use crate::effect::{Done, Effect};
 use crate::entry::{Sync, UfsEntry};
 use crate::key::{container_key, edge_range};
 use crate::op::load_page;
+use crate::placeholder::is_abandoned_placeholder;
 use crate::record::{Directory, File, Inode, Node, Record};
 use crate::reject::Reject;
 use crate::retention::Readers;
@@ -46,7 +47,10 @@ pub(super) fn sync_file(
     found: Option<&UfsEntry>,
 ) -> Outcome {
     let (parent, target) = (resolved.parent(), resolved.last());
-    if !is_fully_persisted(file) {
+    let yields = found.is_some() && is_abandoned_placeholder(step.read(), &target.inode)?;
+    if yields {
+        step.mark_persisted(&resolved.spots[..resolved.spots.len() - 1])?;
+    } else if !is_fully_persisted(file) {
         return Ok(Done::Nothing);
     }
     match found {
@@ -54,7 +58,7 @@ pub(super) fn sync_file(
         None => step.unlink(parent, target, Removal::External)?,
         // The next load inserts the directory that replaced the file.
         Some(found) if found.directory => step.unlink(parent, target, Removal::MetadataOnly)?,
-        Some(found) if is_same_version(&target.inode, file, found) => {
+        Some(found) if !yields && is_same_version(&target.inode, file, found) => {
             if file.fingerprint.is_none() && found.fingerprint.is_some() {
                 step.edit_file(target, |file| file.fingerprint.clone_from(&found.fingerprint))?;
             }
@@ -135,7 +139,7 @@ pub(super) fn begin_generation(step: &mut Step<'_, '_>, resolved: &Resolved, fou
         inode.container = container;
         inode.touch(modified);
         inode.extend(|extension| (extension.etag, extension.headers, extension.origin) = (None, None, None));
-        inode.extend(|extension| extension.patch_origin = None);
+        inode.extend(|extension| (extension.patch_origin, extension.claimant) = (None, None));
         inode.changed = log_index;
         inode.node = Node::File(load_page::loaded_file(found));
     })?;

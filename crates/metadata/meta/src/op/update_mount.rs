@@ -15,6 +15,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &UpdateMount) -> Outcome {
     mount.shared = op.shared.unwrap_or(mount.shared);
     if let Some(properties) = &op.properties {
         mount.properties.clone_from(properties);
+        step.check_new_endpoint(&mount)?;
         mount.forget_quirks(step.counters.rules);
     }
     if let Some(secrets) = &op.secrets {

@@ -13,6 +13,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &UpdateRootMount) -> Outcome {
     let root = step.index.mounts.get(&ROOT_MOUNT).ok_or_else(|| Reject::NoNamespace("/".to_owned()))?;
 
     let mut updated = Mount { properties: op.properties.clone(), secrets: op.secrets.clone(), ..root.clone() };
+    step.check_new_endpoint(&updated)?;
     updated.forget_quirks(step.counters.rules);
     step.txn.put(Family::Mounts, mount_key(ROOT_MOUNT), &updated);
     step.effects.push(Effect::MountsChanged);

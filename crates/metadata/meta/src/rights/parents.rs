@@ -11,7 +11,7 @@ use crate::step::Step;
 use crate::store::{Read, StoreError};
 use crate::walk::{OpError, Resolved, ResolvedInode, split_rejection};
 use std::sync::Arc;
-use types::{Name, Right};
+use types::{Mode, Name, Right};
 
 /// The leading missing directories of a path that a write brings back: the caller may traverse them all, and create
 /// entries in the last.
@@ -22,6 +22,8 @@ pub(crate) struct Returning {
     pub access: Option<Access>,
     /// The last one has a table of remembered rights.
     has_table: bool,
+    /// A load would admit more users to the last one.
+    is_private: bool,
 }
 
 impl Returning {
@@ -42,7 +44,7 @@ impl Returning {
             is_reachable &= rights.access.allows(caller, Right::EXECUTE);
             if is_reachable && rights.access.allows(caller, change) {
                 let has_table = directory.table.is_some();
-                returning = Returning { count: position + 1, access: Some(rights.access), has_table };
+                returning = Returning { count: position + 1, access: Some(rights.access), has_table, is_private };
                 denial = None;
             } else if is_private && denial.is_none() {
                 denial = Some(Reject::Denied { user: caller.user.to_string(), right: change, path: path.clone() });
@@ -58,6 +60,28 @@ impl Resolved {
     pub fn restores_rights(&self, read: &dyn Read, caller: &Caller, parents: &[Name]) -> Result<bool, StoreError> {
         let returning = split_rejection(Returning::find(read, caller, self, parents))?;
         Ok(returning.is_ok_and(|returning| returning.count > 0 && !returning.has_table))
+    }
+
+    /// Returns whether a request to create this missing directory brings back a private one instead. In a bucket, a
+    /// directory vanishes with its last key, although nobody has asked to remove its protection. The result holds from
+    /// [`crate::LEVEL_PRIVATE_DIRECTORIES`] on.
+    ///
+    /// Errors: the private directory does not admit the caller.
+    pub(crate) fn find_private_directory(&self, read: &dyn Read, caller: &Caller, mode: Mode) -> Result<bool, OpError> {
+        if self.missing.is_empty() || self.mount.has_modes() {
+            return Ok(false);
+        }
+        let returning = Returning::find(read, caller, self, &self.missing)?;
+        let is_owner_only = |mode: Mode| mode.bits() & 0o077 == 0;
+        // A caller that asks for a directory of its own must not get a shared one.
+        let is_acceptable = returning.access.is_some_and(|access| is_owner_only(access.mode) || !is_owner_only(mode));
+        Ok(returning.count == self.missing.len() && returning.is_private && is_acceptable)
+    }
+
+    /// Returns whether creating this missing directory with `mode`, before the umask, restores its remembered rights.
+    /// The result holds from [`crate::LEVEL_PRIVATE_DIRECTORIES`] on.
+    pub fn restores_directory(&self, read: &dyn Read, caller: &Caller, mode: Mode) -> Result<bool, StoreError> {
+        Ok(split_rejection(self.find_private_directory(read, caller, mode))?.unwrap_or(false))
     }
 }
 

@@ -218,3 +218,20 @@ fn guaranteed_shares_cannot_exceed_the_whole_cache() {
     assert_eq!(maximums, [None, Some(80), None]);
     assert_eq!(outcome_name(&world.run_as(user("bob"), None, share("n", 1, 2)).outcome), "NotSuperuser");
 }
+
+#[test]
+fn one_bucket_name_at_two_endpoints_is_no_overlap_from_its_level_on() {
+    let create = |world: &mut World, namespace: &str, endpoint: &str| {
+        let mut spec = spec("s3://bucket");
+        spec.properties.insert("fs.s3a.endpoint".to_owned(), endpoint.to_owned());
+        outcome_name(&world.run(Op::CreateMount(CreateMount { name: name(namespace), spec })).outcome)
+    };
+    for (version, outcome) in [(LEVEL_STORE_IDENTITY - 1, "Refused"), (LEVEL_STORE_IDENTITY, "ok")] {
+        let mut world = World::with("");
+        world.run(Op::RaiseRules(RaiseRules { version })).outcome.unwrap();
+        assert_eq!(create(&mut world, "old", "https://s3.amazonaws.com"), "ok");
+        assert_eq!(create(&mut world, "regional", "s3.eu-west-1.amazonaws.com"), "Refused");
+        assert_eq!(create(&mut world, "unknown", ""), "Refused");
+        assert_eq!(create(&mut world, "new", "http://minio.test:9000"), outcome);
+    }
+}

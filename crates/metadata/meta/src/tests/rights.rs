@@ -114,6 +114,18 @@ fn a_recreated_parent_gets_its_rights_back() {
 }
 
 #[test]
+fn mkdir_restores_a_private_directory_from_its_level_on() {
+    for (level, private) in [(LEVEL_PRIVATE_DIRECTORIES - 1, "root 755"), (LEVEL_PRIVATE_DIRECTORIES, "alice 700")] {
+        let mut world = loaded(&["/private/", "/public/"]);
+        raise(&mut world, level);
+        run_all(&mut world, &["chown alice /private", "chmod 700 /private", "chown alice /public"]);
+        run_all(&mut world, &["rm -r -g /private", "rm -r -g /public", "mkdir /private", "mkdir /public"]);
+        assert_eq!(shown(&mut world, "/private/"), private);
+        assert_eq!(shown(&mut world, "/public/"), "root 755");
+    }
+}
+
+#[test]
 fn a_dropped_private_name_is_created_only_after_a_lookup() {
     let mut world = loaded(&["/f"]);
     run_all(&mut world, &["chmod 777 /", "chmod 600 /f", "bob: mkdir /own", "bob: rm -g /f"]);

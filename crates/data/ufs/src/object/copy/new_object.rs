@@ -49,6 +49,10 @@ impl ObjectStore {
 
         let found = head_of_version(self, source).await?;
         streamed::check_copyable(self, &found).await?;
+        // A copy onto its source only changes metadata, and its caller cannot name the object's own key.
+        if from == *to && !self.bucket.encrypts() {
+            headers.extend(self.bucket.kept_encryption(&found));
+        }
         if directives.replaces_headers
             && self.bucket.is_seaweedfs()
             && CONTENT_HEADERS.iter().any(|name| headers.get(*name) != found.headers.get(*name))

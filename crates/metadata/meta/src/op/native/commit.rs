@@ -171,6 +171,7 @@ fn replace_content(step: &mut Step<'_, '_>, open: &OpenDraft, old: &ResolvedInod
             extension.headers.clone_from(&draft.inode.extension().headers);
             extension.origin = draft.inode.extension().origin;
             extension.patch_origin = patch::origin_at_commit(&draft.inode, &old.inode, length);
+            extension.claimant = None;
             // The new object may belong to the worker's account.
             extension.follows_store = false;
         });

@@ -25,6 +25,16 @@ pub(super) fn begin(step: &mut Step<'_, '_>, op: &BeginGeneration) -> Outcome {
     Ok(done)
 }
 
+/// Creates a draft that edits the generation in its condition, but starts a new chain.
+pub(super) fn begin_edit(step: &mut Step<'_, '_>, op: &BeginGeneration) -> Outcome {
+    let done = begin(step, op)?;
+    let Done::Inode(draft) = done else { return Ok(done) };
+    let draft = step.locate(draft)?.expect("the draft was created");
+    let origin = draft.last().inode.container;
+    step.edit(draft.last(), |inode| inode.extend(|extension| extension.patch_origin = Some(origin)))?;
+    Ok(done)
+}
+
 /// Marks `draft` as a patch of `base`. The commit drops the mark if their lengths differ.
 pub(super) fn continue_chain(step: &mut Step<'_, '_>, draft: &ResolvedInode, base: &Inode) -> Result<(), OpError> {
     if step.counters.rules >= LEVEL_OPEN_FILES {

@@ -1,14 +1,31 @@
-//! Removes the empty, cache-only file with which a writer has claimed a name.
+//! Commits and removes the empty, cache-only file with which a writer has claimed a name.
 
+use super::commit;
 use crate::effect::Done;
 use crate::entry::Remove;
+use crate::native::Completion;
 use crate::op::remove;
-use crate::record::{File, Inode};
 use crate::reject::Reject;
+use crate::session::SessionId;
 use crate::step::{Outcome, Step};
 use crate::tree::DeleteScope;
 use crate::walk::OpError;
-use types::{ContainerId, GfsPath, PersistenceState, Right};
+use types::{ContainerId, GfsPath, Right};
+
+pub(in crate::op) fn claim(
+    step: &mut Step<'_, '_>,
+    session: SessionId,
+    container: ContainerId,
+    completion: &Completion,
+) -> Outcome {
+    let done = commit::apply(step, container, completion)?;
+    if let Done::Inode(inode) = done
+        && let Some(file) = step.locate(inode)?.filter(|file| file.last().inode.may_be_placeholder())
+    {
+        step.edit(file.last(), |inode| inode.extend(|extension| extension.claimant = Some(session)))?;
+    }
+    Ok(done)
+}
 
 pub(super) fn remove(step: &mut Step<'_, '_>, path: &GfsPath, container: ContainerId) -> Outcome {
     let resolved = match step.walk(path) {
@@ -21,15 +38,9 @@ pub(super) fn remove(step: &mut Step<'_, '_>, path: &GfsPath, container: Contain
     let parent = resolved.parent();
     step.caller.check(Right::WRITE.and(Right::EXECUTE), &parent.inode, &parent.path)?;
     // A new file of this name would have no locks, and could be locked a second time.
-    if entry.inode.container != container || !is_placeholder(&entry.inode) || step.is_locked(entry.inode.id)? {
+    if entry.inode.container != container || !entry.inode.may_be_placeholder() || step.is_locked(entry.inode.id)? {
         return Ok(Done::Nothing);
     }
     // Dropping only the metadata makes the directory look for an object of this name again.
     remove::apply(step, &Remove { path: path.clone(), recursive: false, goosefs_only: true }, DeleteScope::Empty)
-}
-
-fn is_placeholder(inode: &Inode) -> bool {
-    let is_empty =
-        |file: &File| file.complete && file.length == 0 && file.persistence == PersistenceState::NotPersisted;
-    inode.file().is_some_and(is_empty) && !inode.is_in_store() && inode.extension().symlink.is_none()
 }

@@ -1,7 +1,6 @@
 //! Reduces all spellings of an object store's endpoint to one value.
-
-use super::{COS, OSS};
-use crate::Namespace;
+//!
+//! The namespace compares these values when it applies log entries, so a change of the rules needs a feature level.
 
 const PROPERTIES: [&str; 5] = [
     "goosefs.underfs.s3.endpoint",
@@ -22,7 +21,7 @@ const PROVIDERS: [Provider; 5] = [
 
 /// Equal values serve the same buckets.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Endpoint(String);
+pub struct Endpoint(String);
 
 /// The regional, private and dual-stack hosts of a service, which all serve the same buckets.
 struct Provider {
@@ -34,7 +33,7 @@ struct Provider {
 
 impl Endpoint {
     /// Takes a URL, with or without its scheme.
-    pub(super) fn parse(url: &str) -> Endpoint {
+    pub fn parse(url: &str) -> Endpoint {
         let address = url.split_once("://").map_or(url, |(_, rest)| rest).trim_end_matches('/');
         let (authority, path) = address.split_at(address.find('/').unwrap_or(address.len()));
         let authority = authority.to_ascii_lowercase();
@@ -48,17 +47,17 @@ impl Endpoint {
         }
     }
 
-    /// Returns `None` if the namespace has recorded no endpoint, or a secured cluster hides it.
-    pub(super) fn recorded(namespace: &Namespace) -> Option<Endpoint> {
-        let mut urls = PROPERTIES.iter().filter_map(|key| namespace.properties.get(*key));
+    /// Returns the endpoint in a namespace's properties, which `property` looks up by name.
+    pub fn recorded<'a>(property: impl Fn(&str) -> Option<&'a String>) -> Option<Endpoint> {
+        let mut urls = PROPERTIES.into_iter().filter_map(property);
         urls.find(|url| !url.is_empty()).map(|url| Endpoint::parse(url))
     }
 
     /// Returns the endpoint of a scheme that belongs to one provider.
-    pub(super) fn of_provider(scheme: &str) -> Option<Endpoint> {
+    pub fn of_provider(scheme: &str) -> Option<Endpoint> {
         match scheme {
-            COS => Some(Endpoint(TENCENT.to_owned())),
-            OSS => Some(Endpoint(ALIBABA.to_owned())),
+            "cosn" => Some(Endpoint(TENCENT.to_owned())),
+            "oss" => Some(Endpoint(ALIBABA.to_owned())),
             _ => None,
         }
     }
