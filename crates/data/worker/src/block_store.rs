@@ -33,6 +33,7 @@ mod problems;
 mod reconfigure;
 mod repair;
 mod report;
+mod reserve;
 mod saved_order;
 mod scan;
 mod scrub;
@@ -116,6 +117,7 @@ pub(crate) struct Inner {
     migration_lock: tokio::sync::Mutex<()>,
     migration_rate: Mutex<RateLimit>,
     disk_calls_max: OnceLock<usize>,
+    reserve_bytes_min: AtomicU64,
     budget: Arc<Budget>,
     metrics: Arc<Metrics>,
     locks: Mutex<BTreeMap<DirIndex, DirectoryLock>>,

@@ -98,6 +98,8 @@ pub struct WorkerConfig {
     pub connections_max: usize,
     /// Maximum number of concurrent calls to the disk of one directory.
     pub disk_calls_max: usize,
+    /// The least free space that the cache leaves on a disk, up to a quarter of its size.
+    pub reserve_bytes_min: u64,
     /// `goosefs.worker.process.memory.budget`: the memory that this process may use besides its tiers.
     pub memory_budget_bytes: u64,
     /// Maximum number of concurrent ranged reads per under store.
@@ -164,6 +166,7 @@ impl WorkerConfig {
             memory_budget_bytes: 512 * 1024 * 1024,
             connections_max: 10_000,
             disk_calls_max: crate::block_store::DEFAULT_DISK_CALLS,
+            reserve_bytes_min: 0,
             fetches_per_store: 64,
             fetch_timeout: LayerOptions::default().read_timeout,
             read_parallelism: None,

@@ -23,6 +23,8 @@ const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// Lets every local user create files and directories in `/`. The sticky bit protects them from other users.
 const ROOT_MODE: u16 = 0o1777;
+/// The space that the cache leaves for the journal's next segments and for the metastore, which may share its disk.
+const MASTER_RESERVE_BYTES: u64 = 64 << 20;
 /// The settings that `--dir` overrides, each with its path relative to that directory.
 const STATE_PATHS: [(&str, &str); 5] = [
     ("goosefs.master.journal.folder", "journal"),
@@ -87,6 +89,7 @@ impl Servers {
         master.oidc = crate::settings::issuers::trusted(settings)?;
         master.ui.doctor = Some(super::fsadmin::doctor::for_web_ui(&master));
         let mut worker = roles::worker(settings)?;
+        worker.reserve_bytes_min = MASTER_RESERVE_BYTES;
         worker.security = tls::start(settings, Role::Worker)?;
         worker.setting_warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         let started = settings.clone();

@@ -403,6 +403,7 @@ pub fn worker(settings: &Settings) -> Result<WorkerConfig, Error> {
         memory_budget_bytes: budget(settings, WORKER_BUDGET),
         connections_max: size(settings, "goosefs.worker.rpc.connections.max"),
         disk_calls_max: size(settings, "goosefs.worker.disk.concurrency"),
+        reserve_bytes_min: 0,
         read_parallelism: if_set(settings, "goosefs.worker.ufs.read.parallelism", size),
         write_parallelism: if_set(settings, "goosefs.worker.ufs.write.parallelism", size),
         fetches_per_store: size(settings, "goosefs.worker.ufs.read.concurrency"),

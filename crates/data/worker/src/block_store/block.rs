@@ -429,6 +429,8 @@ impl Lease {
         let fill = move || {
             let _guard = guard;
             evicted.remove();
+            let class = open.table.lock().class;
+            inner.guard_reserve(open.dir, new_bytes, class)?;
             inner.fill(&open, start, &data, reservation)
         };
         self.inner.on_disk(self.block.dir, FAILOVER_TIMEOUT, fill).await?

@@ -25,8 +25,6 @@ const REOPEN_DIVISOR: u64 = 100;
 /// capacity, and to less than `FULL_BYTES_MAX`.
 const FULL_DIVISOR: u64 = 20;
 const FULL_BYTES_MAX: u64 = 128 << 20;
-/// The cache leaves 1/N of its file system free, whatever its quota.
-const RESERVE_DIVISOR: u64 = 20;
 const FILE_SYSTEM_FULL: &str = "its file system is full";
 
 impl BlockStore {
@@ -167,12 +165,13 @@ impl Inner {
         let available_bytes = if is_short_of_inodes {
             allocated_bytes - allocated_bytes / 50
         } else {
-            allocated_bytes + space.free_bytes + reclaimable_bytes
+            // Reserved bytes are not written yet, so they are part of the free space.
+            directory.used_bytes + space.free_bytes + reclaimable_bytes
         };
         let spare_bytes = available_bytes.saturating_sub(directory.kept_bytes);
-        // If other files have almost filled the disk, the cache still gets half of the rest.
-        let reserve_bytes = (space.total_bytes / RESERVE_DIVISOR).min(spare_bytes / 2);
-        let usable_bytes = if is_short_of_inodes { available_bytes } else { available_bytes - reserve_bytes };
+        let reserve_bytes = self.update_reserve(dir, directory.spec.medium, space, spare_bytes);
+        let usable_bytes =
+            if is_short_of_inodes { available_bytes } else { available_bytes.saturating_sub(reserve_bytes) };
         let spare_bytes_min = (directory.capacity_bytes() / FULL_DIVISOR).min(FULL_BYTES_MAX);
         state.tiers.set_disk_capacity(dir.index, usable_bytes);
         self.measured_capacity_bytes.store(state.tiers.capacity_bytes(), Ordering::Relaxed);

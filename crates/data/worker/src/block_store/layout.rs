@@ -21,6 +21,7 @@ use durable::{Durability, FileOps};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use types::{BlockId, ClusterId, ContainerId, DirIndex, Incarnation, WorkerId};
 
 /// Version of the on-disk format of a storage directory.
@@ -78,6 +79,8 @@ pub struct Dir {
     pub index: DirIndex,
     pub root: PathBuf,
     pub disk: Arc<Disk>,
+    /// The free space that a write must leave, or 0 while it need not check.
+    pub guarded_bytes: Arc<AtomicU64>,
 }
 
 /// One copy of a block on disk.
@@ -98,7 +101,7 @@ pub enum FileKind {
 
 impl Dir {
     pub fn new(index: DirIndex, root: PathBuf) -> Dir {
-        Dir { index, root, disk: Arc::default() }
+        Dir { index, root, disk: Arc::default(), guarded_bytes: Arc::default() }
     }
     pub fn lock(&self) -> PathBuf {
         self.root.join("lock")

@@ -142,17 +142,22 @@ impl Inner {
             (state.take_trash(dir.index), dirty)
         };
         let has_more = trash.len().max(dirty.len()) >= BATCH_SIZE;
-        for path in trash {
-            if let Err(error) = self.io.remove(&path) {
-                warn!(file = %path.display(), %error, "cannot delete the file of a removed block");
-            }
-        }
+        self.delete_trash(trash);
         self.write_sidecars(dir, dirty);
         // Packs that compaction empties count neither as reclaimable nor as free until the next step deletes them.
         self.measure_space(dir);
         let has_moved = self.compact(dir);
         let has_cleared = self.clear_stale_entries(dir);
         has_more || has_moved || has_cleared
+    }
+
+    /// Deletes the files of removed blocks. Blocking.
+    pub(super) fn delete_trash(&self, trash: Vec<PathBuf>) {
+        for path in trash {
+            if let Err(error) = self.io.remove(&path) {
+                warn!(file = %path.display(), %error, "cannot delete the file of a removed block");
+            }
+        }
     }
 }
 

@@ -156,6 +156,7 @@ impl BlockStore {
             demotion_lock: tokio::sync::Mutex::default(),
             migration_lock: tokio::sync::Mutex::new(()),
             disk_calls_max: OnceLock::new(),
+            reserve_bytes_min: AtomicU64::new(0),
             migration_rate: Mutex::new(RateLimit { bytes_per_s: None }),
             budget,
             metrics,

@@ -166,7 +166,15 @@ impl BlockStream {
         if let Some(evicted) = self.reserve(end).await? {
             self.inner.on_disk(self.dir, self.disk_timeout, || evicted.remove()).await?;
         }
-        self.with_writer(move |writer| writer.append(&data, &checksums)).await?;
+        let inner = Arc::clone(&self.inner);
+        let dir = self.dir;
+        let class = self.spec.class;
+        let append = move |writer: &mut WriterState| match inner.guard_reserve(dir, more, class) {
+            Ok(()) => writer.append(&data, &checksums).map(Ok),
+            // A refusal is not a failure of the disk, which would close the directory.
+            refused => Ok(refused),
+        };
+        self.with_writer(append).await?.inspect_err(|_| self.is_ended = true)?;
         self.inner.state.lock().tiers.fill(self.copy.block, more);
         Ok(())
     }

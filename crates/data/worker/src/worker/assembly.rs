@@ -54,6 +54,7 @@ pub fn open_store(
     let budget = Budget::new(config.memory_budget_bytes / DATA_BUDGET_DIVISOR);
     let (store, identity) = BlockStore::open(&config.directories, config.tier_settings(), io, budget, metrics, fresh)?;
     store.set_disk_calls_max(config.disk_calls_max);
+    store.set_reserve_bytes_min(config.reserve_bytes_min);
     store.set_migration_rate(config.carry_pace);
     Ok((store, identity))
 }
