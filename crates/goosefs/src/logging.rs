@@ -1,6 +1,7 @@
 //! Sends logs to standard error and, optionally, to one file per role.
 //!
-//! `RUST_LOG` sets the filter. The default is INFO for servers and WARN for commands.
+//! `RUST_LOG` sets the filter. The default is INFO for servers and WARN for commands. A line that cannot be written is
+//! dropped.
 
 use anyhow::anyhow;
 use std::io::IsTerminal;
@@ -38,6 +39,8 @@ fn install(default_filter: &str, writer: BoxMakeWriter, colours: bool) -> anyhow
     let filter = filter.add_directive("s3s=off".parse()?);
     // The ZooKeeper client logs every connection attempt. `election` reports the outcome.
     let filter = filter.add_directive("zookeeper_client=off".parse()?);
-    tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer).with_ansi(colours).init();
+    let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer).with_ansi(colours);
+    // The report of a failed write would go to standard error, and panic if that is the same full file.
+    subscriber.log_internal_errors(false).init();
     Ok(())
 }

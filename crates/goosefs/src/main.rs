@@ -3,6 +3,10 @@
 //! Handles flags, settings, output formats, exit codes and log files. The file system logic is in `master`, `worker`
 //! and `client`.
 
+// The macros apply only to the modules that follow.
+#[macro_use]
+mod streams;
+
 mod allocator;
 mod cmd;
 mod logging;
@@ -37,7 +41,13 @@ fn main() -> ExitCode {
 /// Converts a command's result to an exit code, printing the error if it failed.
 fn exit_code(result: cmd::CommandResult) -> ExitCode {
     match result {
-        Ok(code) => code,
+        Ok(code) => match streams::output_error() {
+            Some(error) => {
+                eprintln!("goosefs: cannot write to standard output: {error}");
+                ExitCode::FAILURE
+            }
+            None => code,
+        },
         Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("goosefs: {}", types::sentence(error.as_ref()));

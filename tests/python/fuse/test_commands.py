@@ -67,6 +67,17 @@ def test_the_daemon_detaches_and_umount_waits_for_open_files(run):
     """)
 
 
+@pytest.mark.full
+def test_umount_gives_up_on_a_mount_that_is_still_bound(run):
+    run("""
+        goosefs fuse mount "$M"
+        mkdir /run/bound
+        mount --bind "$M" /run/bound
+        refuses 'still run' goosefs umount "$M" -Dgoosefs.fuse.umount.timeout=200ms
+        ls /run/bound
+    """)
+
+
 def test_errors_name_the_remedy(run):
     run(f"""
         refuses goosefs.master.rpc.addresses goosefs fuse mount "$M" gfs://127.0.0.1:{free_ports(1)[0]}/

@@ -36,6 +36,8 @@ pub(crate) enum Message<Fd = OwnedFd> {
     Start(Protocol),
     /// The daemon is receiving requests.
     Serving,
+    /// The mount is gone, and the daemon has finished its last upload. The text describes all lost writes.
+    Ended(String),
     /// The sender gives up, for this reason.
     Failed(String),
     /// The directory to mount does not exist. `Failed` follows.
@@ -78,6 +80,7 @@ impl Channel {
             Message::Ready => ("ready".to_owned(), None),
             Message::Start(protocol) => (format!("start {} {}", protocol.minor_version, protocol.capabilities), None),
             Message::Serving => ("serving".to_owned(), None),
+            Message::Ended(report) => (format!("ended {report}"), None),
             Message::Failed(cause) => (format!("failed {cause}"), None),
             Message::NotFound => ("not-found".to_owned(), None),
             Message::Leave => ("leave".to_owned(), None),
@@ -187,6 +190,7 @@ fn parse<Fd>(text: &[u8], descriptor: Option<Fd>) -> Option<Message<Fd>> {
             Message::Start(Protocol { minor_version, capabilities })
         }
         "serving" => Message::Serving,
+        "ended" => Message::Ended(words.collect::<Vec<_>>().join(" ")),
         "failed" => Message::Failed(words.collect::<Vec<_>>().join(" ")),
         "not-found" => Message::NotFound,
         "leave" => Message::Leave,

@@ -17,6 +17,8 @@ pub struct Config {
     /// The GooseFS directory to mount.
     pub root: GfsPath,
     pub mount_point: PathBuf,
+    /// A mount there whose processes have died is removed, once the new one is ready to take its place.
+    pub replaces_stale_mount: bool,
     /// The first column of the mount table.
     pub source: String,
     pub options: Options,

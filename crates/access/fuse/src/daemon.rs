@@ -90,7 +90,8 @@ pub async fn serve(mut config: Config, security: Security) -> Result<(), Error> 
     channel.send(Message::Serving).map_err(system)?;
 
     // Only the supervisor's exit ends this, because it sends nothing after the start.
-    let orphaned = thread_result(move || while channel.receive().is_ok() {}).map_err(system)?;
+    let supervisor = channel.clone();
+    let orphaned = thread_result(move || while supervisor.receive().is_ok() {}).map_err(system)?;
     let stop = async {
         tokio::select! {
             _ = orphaned => tracing::warn!("the supervisor has exited, so this mount ends with its daemon"),
@@ -109,6 +110,7 @@ pub async fn serve(mut config: Config, security: Security) -> Result<(), Error> 
     };
     outcome.map_err(system)?;
     tasks.shutdown().await;
+    channel.send(Message::Ended(vfs.final_lost_writes())).ok();
     vfs.close_session().await;
     Ok(())
 }
@@ -150,6 +152,7 @@ fn receive_descriptors(channel: &Channel) -> io::Result<(Protocol, HashMap<Strin
             Message::Close(_)
             | Message::Ready
             | Message::Serving
+            | Message::Ended(_)
             | Message::Failed(_)
             | Message::NotFound
             | Message::Leave => {}

@@ -166,7 +166,7 @@ async fn follow(channel: &AsyncChannel, state: &watch::Sender<State>) -> io::Res
             Message::Failed(cause) => state.send_modify(|state| {
                 *state = State { failure: Some(cause), is_root_missing: state.is_root_missing, ..State::default() };
             }),
-            Message::Ready | Message::Start(_) | Message::Serving => {}
+            Message::Ready | Message::Start(_) | Message::Serving | Message::Ended(_) => {}
         }
     }
 }

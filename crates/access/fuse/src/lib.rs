@@ -46,5 +46,6 @@ pub use mount_table::{Daemon, LostWrites, Mounted, mounts};
 pub use options::Options;
 pub use origin::Origin;
 pub use statistics::{Latencies, Statistics};
+pub use supervisor::control::Watch;
 pub use supervisor::{Launch, Mount};
 pub use usage::Usage;

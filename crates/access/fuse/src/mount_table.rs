@@ -3,7 +3,7 @@
 use crate::Error;
 use crate::origin::{ORIGIN_XATTR, Origin};
 use crate::statistics::{STATE_XATTR, STATISTICS_XATTR, Statistics};
-use crate::supervisor::control::request_restart;
+use crate::supervisor::control::{Watch, request_restart};
 use nix::errno::Errno;
 use nix::mount::{MntFlags, umount2};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -52,12 +52,19 @@ pub enum Daemon {
 }
 
 /// The changes that a mount has accepted and then lost.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct LostWrites {
     pub count: u64,
     /// The path and the error of the last loss, if the caller is root or the user who mounted.
     pub last: Option<String>,
+}
+
+impl LostWrites {
+    pub(crate) fn parse(text: &str) -> Option<LostWrites> {
+        let (count, last) = text.split_once(' ')?;
+        Some(LostWrites { count: count.parse().ok()?, last: (!last.is_empty()).then(|| last.to_owned()) })
+    }
 }
 
 /// Lists the GooseFS mounts in this mount namespace.
@@ -130,8 +137,13 @@ impl Mounted {
     /// Returns the losses since the mount was made, if the daemon responds and is of release 0.4.0 or later.
     pub fn lost_writes(&self) -> Option<LostWrites> {
         let value = self.read_attribute(LOST_WRITES_XATTR).ok()?;
-        let (count, last) = str::from_utf8(&value).ok()?.split_once(' ')?;
-        Some(LostWrites { count: count.parse().ok()?, last: (!last.is_empty()).then(|| last.to_owned()) })
+        LostWrites::parse(str::from_utf8(&value).ok()?)
+    }
+
+    /// Asks the supervisor to report the end of the mount. Returns `None` if it cannot.
+    pub fn watch(&self) -> Option<Watch> {
+        let (_, control) = self.query(SUPERVISOR_XATTR).ok()?;
+        Watch::open(&control)
     }
 
     /// Returns `running`, `no-workers`, `disconnected` if no leader responds, `stale` or `unknown`.

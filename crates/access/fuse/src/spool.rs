@@ -1,5 +1,6 @@
 //! The client's spool, extended to outlive the daemon: the supervisor keeps a descriptor of each file.
 
+use crate::budget::length_of;
 use crate::channel::{Channel, Message};
 use crate::error::Result;
 use crate::recovery::random_id;
@@ -7,6 +8,7 @@ use bytes::Bytes;
 use client::resumable;
 use fuser::Errno;
 use parking_lot::{Mutex, MutexGuard};
+use rustix::fs::{fstat, fstatvfs};
 use std::fs::File;
 use std::io;
 use std::ops::{Deref, Range};
@@ -14,6 +16,15 @@ use std::os::fd::AsFd;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use tokio::task::block_in_place;
+
+/// The space that the spool leaves on its file system. The journal of a store's mount is there too, and the mount ends if
+/// that cannot grow.
+const RESERVE_BYTES: u64 = 32 << 20;
+/// The reserve is at most 1/N of a small file system.
+const RESERVE_DIVISOR: u64 = 8;
+/// How much is written to a file between two measurements. A smaller file may use the reserve.
+const UNMEASURED_BYTES_MAX: u64 = 1 << 20;
 
 pub(crate) struct Spool {
     files: Arc<resumable::Spool>,
@@ -32,6 +43,7 @@ pub(crate) struct SpoolFile {
     pub name: String,
     spool: Arc<Spool>,
     file: resumable::SpoolFile,
+    unmeasured_bytes: u64,
 }
 
 impl Spool {
@@ -50,12 +62,12 @@ impl Spool {
         let name = format!("spool-{:032x}", random_id());
         // Without a supervisor there is no next daemon.
         self.supervisor.send(Message::Keep(name.clone(), file.as_fd())).ok();
-        Ok(SpoolFile { name, spool: self.clone(), file })
+        Ok(SpoolFile { name, spool: self.clone(), file, unmeasured_bytes: 0 })
     }
 
     /// Takes over a file of the previous daemon, even if it exceeds the limit.
     pub fn restore(self: &Arc<Spool>, name: String, file: File, start: u64) -> io::Result<SpoolFile> {
-        Ok(SpoolFile { name, spool: self.clone(), file: self.files.restore(file, start)? })
+        Ok(SpoolFile { name, spool: self.clone(), file: self.files.restore(file, start)?, unmeasured_bytes: 0 })
     }
 
     /// Makes streams keep their copies for as long as they fit, because a handover is waiting.
@@ -96,7 +108,29 @@ impl SpoolFile {
     }
 
     pub fn write(&mut self, offset: u64, data: &[u8]) -> Result<()> {
+        let bytes = length_of(data);
+        if self.unmeasured_bytes + bytes > UNMEASURED_BYTES_MAX {
+            // A file system that cannot be measured reports its own errors.
+            if block_in_place(|| self.would_use_reserve(offset..offset + bytes)) == Ok(true) {
+                tracing::warn!("the disk of the spool is nearly full; free space there");
+                return Err(Errno::ENOSPC);
+            }
+            self.unmeasured_bytes = 0;
+        }
+        self.unmeasured_bytes += bytes;
         self.file.write(offset, data).map_err(errno)
+    }
+
+    fn would_use_reserve(&self, range: Range<u64>) -> rustix::io::Result<bool> {
+        let space = fstatvfs(&self.file)?;
+        let reserve_bytes = RESERVE_BYTES.min(space.f_blocks.saturating_mul(space.f_frsize) / RESERVE_DIVISOR);
+        let free_bytes = space.f_bavail.saturating_mul(space.f_frsize);
+        if space.f_blocks == 0 || free_bytes >= reserve_bytes + (range.end - range.start) {
+            return Ok(false);
+        }
+        // Overwriting a file without holes needs no space. `stat` counts blocks of 512 bytes.
+        let stored_bytes = u64::try_from(fstat(&self.file)?.st_blocks).unwrap_or(0) * 512;
+        Ok(range.end > self.end() || stored_bytes < self.end() - self.file.range().start)
     }
 
     pub fn resize(&mut self, range: Range<u64>) -> Result<()> {

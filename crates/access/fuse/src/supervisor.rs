@@ -13,7 +13,7 @@ pub use child::Launch;
 use crate::channel::{DEVICE, Descriptors, Message};
 use crate::{Config, Error};
 use child::{Child, Event};
-use control::{Listener, Restart};
+use control::{Listener, Request, Restart};
 use device::{Device, is_connected};
 use kept::{DAEMON_CHANNEL, Link, next_link_event, tell};
 use std::future::pending;
@@ -32,6 +32,9 @@ const RESTART_DELAY: Duration = Duration::from_millis(250);
 const RESTARTS_MAX: u32 = 250;
 
 /// A mounted file system and its daemon.
+///
+/// Once it has served, dropping it does not unmount. After an error or a panic, programs then get `ENOTCONN`, instead of
+/// writing into the directory below.
 pub struct Mount {
     device: Device,
     launch: Launch,
@@ -52,13 +55,14 @@ pub struct Mount {
     /// When to replace a daemon that has exited.
     start_at: Option<Instant>,
     unmounting: Option<JoinHandle<()>>,
+    has_served: bool,
 }
 
 impl Mount {
     /// Checks the host, starts a daemon, which checks the cluster, and mounts. The file system is ready when this
     /// returns. Errors: [`Error::DaemonFailed`] if the daemon has printed the cause.
     pub async fn start(config: &Config, mut launch: Launch) -> Result<Mount, Error> {
-        let path = device::check_host(&config.mount_point)?;
+        let path = device::check_host(config)?;
         let system = |source| Error::System { verb: "start the daemon of", path: path.clone(), source };
         let control = Listener::bind().map_err(system)?;
         launch.prepare(&path, control.name());
@@ -87,6 +91,7 @@ impl Mount {
             early_exits: 0,
             start_at: None,
             unmounting: None,
+            has_served: false,
         }
     }
 
@@ -107,7 +112,13 @@ impl Mount {
             tokio::select! {
                 event = self.daemon.next(), if start_at.is_none() => match event {
                     Event::Message(message) => self.handle(message),
-                    Event::Exited if !is_connected(self.device.as_fd()) => return Ok(()),
+                    Event::Exited if !is_connected(self.device.as_fd()) => {
+                        // A daemon before 0.6.0 sends no report.
+                        if self.daemon.has_succeeded() {
+                            self.control.report_end("");
+                        }
+                        return Ok(());
+                    }
                     // An unreaped daemon waits for another one, and would keep its container from ending.
                     Event::Exited if self.may_leave() && self.daemon.is_reaped() => return Ok(()),
                     Event::Exited => self.schedule_start()?,
@@ -122,7 +133,10 @@ impl Mount {
                 }
                 event = next_event(successor) => self.follow_successor(&event),
                 event = next_link_event(self.keeper.as_mut()) => self.follow_keeper(&event),
-                restart = self.control.accept() => self.begin_restart(restart),
+                request = self.control.accept() => match request {
+                    Request::Restart(restart) => self.begin_restart(restart),
+                    Request::Watch(watcher) => self.control.add_watcher(watcher, is_connected(self.device.as_fd())),
+                },
             }
         }
     }
@@ -150,10 +164,12 @@ impl Mount {
             Message::Ready => self.hand_over(),
             Message::Serving => {
                 self.daemon.is_serving = true;
+                self.has_served = true;
                 self.program.clone_from(&self.daemon.program);
                 self.answer_restart(Ok(()));
                 self.stop_daemon_if_leaving();
             }
+            Message::Ended(report) => self.control.report_end(&report),
             Message::Start(_) | Message::Failed(_) | Message::NotFound | Message::Leave => {}
         }
     }
@@ -175,7 +191,6 @@ impl Mount {
             self.answer_restart(Err("the new daemon failed, so the previous program runs again; see the mount's log"));
         }
         if self.early_exits > RESTARTS_MAX {
-            self.device.leave_mounted();
             return Err(Error::DaemonUnstable(self.daemon.exit()));
         }
         match self.daemon.has_succeeded() {
@@ -243,6 +258,9 @@ impl Drop for Mount {
     fn drop(&mut self) {
         self.daemon.kill();
         self.unmounting.iter().for_each(JoinHandle::abort);
+        if self.has_served {
+            self.device.leave_mounted();
+        }
     }
 }
 

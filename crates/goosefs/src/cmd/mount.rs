@@ -97,9 +97,9 @@ fn mount_cluster(args: &Args, mut settings: Settings) -> CommandResult {
     let options = args.mount_options();
     let mount_point = MountPoint::claim(&args.directory, &state::parent_directory(&settings)?)?;
     let arguments = daemon_arguments(&settings, &options, &mount_point.path, &args.uri);
-    let config = fuse_mount::configure(&options, mount_point.path.clone(), path, &mut settings)?;
+    let mut config = fuse_mount::configure(&options, mount_point.path.clone(), path, &mut settings)?;
     fuse_mount::prepare_process(&settings)?;
-    mount_point.create()?;
+    mount_point.prepare(&mut config)?;
     fuse_mount::run_supervisor(&config, settings, arguments, || {
         println!("Mounted {} at {}", args.uri, mount_point.path.display());
         drop(mount_point);

@@ -34,6 +34,8 @@ pub enum Place {
 pub struct Located {
     pub context: Context,
     pub path: PathArg,
+    /// The mount through which the path was found.
+    pub mount_point: Option<PathBuf>,
 }
 
 pub fn is_cluster_uri(text: &str) -> bool {
@@ -64,13 +66,13 @@ impl Place {
     pub async fn locate(&self, context: &Context) -> anyhow::Result<Located> {
         let settings = &context.settings;
         match self {
-            Place::Cluster(path) => Ok(Located { context: context.clone(), path: path.clone() }),
+            Place::Cluster(path) => Ok(Located { context: context.clone(), path: path.clone(), mount_point: None }),
             Place::Mount(local) => translate(local, settings),
             Place::ClusterOrMount(path) => {
                 let local = path.path.as_str();
                 let remedy = || format!("cannot look for {local} in the cluster (for the mount, write file://{local})");
                 if Box::pin(exists_in_cluster(path, settings)).await.with_context(remedy)? {
-                    return Ok(Located { context: context.clone(), path: path.clone() });
+                    return Ok(Located { context: context.clone(), path: path.clone(), mount_point: None });
                 }
                 let mut located = translate(local.as_ref(), settings)?;
                 located.path.trailing_slash = path.trailing_slash;
@@ -106,7 +108,7 @@ pub async fn expand(places: &[Place], context: &Context) -> anyhow::Result<Vec<M
         context.connect_at(&paths).await?;
     }
     let mut matches = Vec::new();
-    for Located { context, path } in &located {
+    for Located { context, path, .. } in &located {
         let fs = context.connect().await?;
         matches.extend(wildcard::existing(&fs, path).await?.into_iter().map(|path| Match { fs: fs.clone(), path }));
     }
@@ -116,7 +118,8 @@ pub async fn expand(places: &[Place], context: &Context) -> anyhow::Result<Vec<M
 fn translate(local: &Path, settings: &Settings) -> anyhow::Result<Located> {
     let mount = on_mount(local, settings)?.with_context(|| format!("{} leads out of its mount", local.display()))?;
     let trailing_slash = local.as_os_str().as_encoded_bytes().ends_with(b"/");
-    Ok(Located { context: Context::new(mount.settings), path: PathArg { trailing_slash, ..mount.path.into() } })
+    let path = PathArg { trailing_slash, ..mount.path.into() };
+    Ok(Located { context: Context::new(mount.settings), path, mount_point: Some(mount.mount_point) })
 }
 
 async fn exists_in_cluster(path: &PathArg, settings: &Settings) -> anyhow::Result<bool> {

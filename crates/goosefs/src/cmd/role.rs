@@ -55,6 +55,7 @@ pub fn prepare_process() {
     // installed, which cannot happen because a process runs only one role.
     let _ = rustls::crypto::ring::default_provider().install_default();
     raise_open_file_limit();
+    crate::streams::make_output_optional();
 }
 
 /// Raises the soft limit on open files to the hard limit. Servers keep a descriptor for each open block and connection,

@@ -3,7 +3,8 @@
 use super::CommandResult;
 use super::fuse::UMOUNT_TIMEOUT;
 use crate::settings::{Settings, Source};
-use ::fuse::Mounted;
+use ::fuse::{LostWrites, Mounted, Watch};
+use anyhow::{anyhow, ensure};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use std::os::fd::{AsFd, OwnedFd};
@@ -18,7 +19,7 @@ const SILENT_WAIT: Duration = Duration::from_secs(3);
 
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Example:\n  goosefs umount ~/data\n\nFails if the directory is in use; -Dgoosefs.fuse.umount.timeout=10min waits instead. The cache is kept."
+    after_help = "Example:\n  goosefs umount ~/data\n\nFails if the directory is in use; -Dgoosefs.fuse.umount.timeout=10min waits instead. The cache is kept.\n\nExits with 1 after the unmount if the mount has lost writes."
 )]
 pub struct Args {
     /// The mounted local directory
@@ -32,26 +33,55 @@ pub struct Args {
 pub fn run(args: &Args, settings: &Settings) -> CommandResult {
     let timeout = settings.duration(UMOUNT_TIMEOUT)?;
     let mounted = Mounted::at(&args.directory)?;
-    let directory = mounted.mount_point.display();
     let pid = mounted.supervisor().and_then(Pid::from_raw);
     let supervisor = pid.and_then(|pid| pidfd_open(pid, PidfdFlags::empty()).ok());
-    if let Some(lost) = pid.and_then(|_| mounted.lost_writes()) {
-        eprint!("{}", super::fuse::describe_losses(&mounted, lost));
-    }
-    if args.force {
-        mounted.force_unmount()?;
+    let watch = pid.and_then(|_| mounted.watch());
+    let earlier_losses = pid.and_then(|_| mounted.lost_writes());
+    let unmounted = if args.force {
+        mounted.force_unmount()
     } else {
-        mounted.unmount(if settings.source(UMOUNT_TIMEOUT) == Source::Default { BUSY_TIMEOUT } else { timeout })?;
-    }
-    let Some(supervisor) = supervisor.filter(|process| !exits_within(process, SILENT_WAIT)) else {
-        return Ok(ExitCode::SUCCESS);
+        mounted.unmount(if settings.source(UMOUNT_TIMEOUT) == Source::Default { BUSY_TIMEOUT } else { timeout })
     };
-    eprintln!("goosefs: {directory} is unmounted; its processes end after its last upload, open file and bind mount");
-    anyhow::ensure!(
-        args.force || exits_within(&supervisor, timeout),
-        "the processes of {directory} still run after {timeout:?}; stop the containers that use it, or see its log"
-    );
-    Ok(ExitCode::SUCCESS)
+    let ended = unmounted.map_err(anyhow::Error::from).and_then(|()| {
+        let Some(supervisor) = supervisor else { return Ok(None) };
+        wait_for_end(&mounted, &supervisor, watch, (!args.force).then_some(timeout))
+    });
+    let final_losses = ended.as_ref().ok().and_then(Option::clone);
+    let lost = final_losses.or(earlier_losses);
+    let losses = lost.map(|lost| super::fuse::describe_losses(&mounted, lost)).unwrap_or_default();
+    eprint!("{losses}");
+    ended?;
+    Ok(if losses.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Waits for the processes of an unmounted mount, and returns its final losses if they are known.
+///
+/// `timeout` limits the wait for other users of the mount. Without one, the wait is brief and may end early.
+fn wait_for_end(
+    mounted: &Mounted,
+    supervisor: &OwnedFd,
+    watch: Option<Watch>,
+    timeout: Option<Duration>,
+) -> anyhow::Result<Option<LostWrites>> {
+    let directory = mounted.mount_point.display();
+    if !exits_within(supervisor, SILENT_WAIT) {
+        eprintln!(
+            "goosefs: {directory} is unmounted; its processes end after its last upload, open file and bind mount"
+        );
+        let Some(timeout) = timeout else { return Ok(None) };
+        if !exits_within(supervisor, timeout) {
+            ensure!(
+                watch.as_ref().is_some_and(|watch| !watch.is_in_use()),
+                "the processes of {directory} still run after {timeout:?}; stop the containers that use it, or see its log"
+            );
+            // The daemon itself gives up an upload that does not advance.
+            while !exits_within(supervisor, Duration::MAX) {}
+        }
+    }
+    let Some(watch) = watch else { return Ok(None) };
+    watch.lost_writes().map_err(|_| {
+        anyhow!("{directory} is unmounted, but its processes have failed, so its last writes may be lost; see its log")
+    })
 }
 
 fn exits_within(process: &OwnedFd, timeout: Duration) -> bool {

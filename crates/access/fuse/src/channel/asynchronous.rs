@@ -74,7 +74,12 @@ impl AsyncChannel {
                 Message::Keep(name, descriptor) => drop(descriptors.insert(name, descriptor)),
                 Message::Start(protocol) => return Ok(Some((descriptors, protocol))),
                 Message::Ready => return Ok(None),
-                Message::Close(_) | Message::Serving | Message::Leave | Message::Failed(_) | Message::NotFound => {}
+                Message::Close(_)
+                | Message::Serving
+                | Message::Ended(_)
+                | Message::Leave
+                | Message::Failed(_)
+                | Message::NotFound => {}
             }
         }
     }

@@ -47,6 +47,15 @@ impl<H: Host> Editor<'_, H> {
         self.changes.edit.begin_write(offset, data, is_in_order);
         self.mark_dirty(self.length());
         let written = if is_in_order { self.extend(data).await } else { self.spool(offset, data) };
+        if let Err(errno) = written
+            && is_in_order
+            && !was_clean
+            && self.is_dirty()
+            && self.edit().is_rewrite()
+        {
+            // The writer closes the file next, which would replace the old content by the first part of the new one.
+            return Err(self.fail(errno).await);
+        }
         self.finish_write(written, end, was_clean)
     }
 

@@ -16,7 +16,8 @@ use std::time::Duration;
 
 const BUSY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A mount's connection to the kernel. Dropping it unmounts, unless a keeper has mounted.
+/// A mount's connection to the kernel. Dropping it unmounts, unless a keeper has mounted or
+/// [`Device::leave_mounted`] was called.
 pub(super) struct Device {
     pub protocol: Protocol,
     descriptor: OwnedFd,
@@ -48,6 +49,12 @@ impl Device {
         settings.acl = config.options.acl;
         let protocol = Arc::new(OnceLock::new());
         let handshake = Handshake { options: config.options.clone(), protocol: protocol.clone() };
+        if let Ok(stale) = Mounted::at_resolved(path.clone())
+            && config.replaces_stale_mount
+            && stale.daemon() == Daemon::Exited
+        {
+            stale.force_unmount()?;
+        }
         let session = Session::new(handshake, &path, &settings);
         let session = session.map_err(|error| Error::of_fusermount("mount", path.clone(), error))?;
         let descriptor = session.as_fd().try_clone_to_owned().map_err(Error::Device)?;
@@ -133,11 +140,15 @@ fn open_device() -> Result<File, Error> {
 }
 
 /// Returns the absolute mount point, if it and the FUSE device are usable.
-pub(super) fn check_host(mount_point: &Path) -> Result<PathBuf, Error> {
+pub(super) fn check_host(config: &Config) -> Result<PathBuf, Error> {
     open_device()?;
-    let path = resolve(mount_point);
+    let path = resolve(&config.mount_point);
     if let Ok(mounted) = Mounted::at(&path) {
-        return Err(if mounted.daemon() == Daemon::Exited { Error::Stale(path) } else { Error::AlreadyMounted(path) });
+        return match mounted.daemon() {
+            Daemon::Exited if config.replaces_stale_mount => Ok(path),
+            Daemon::Exited => Err(Error::Stale(path)),
+            Daemon::Running { .. } | Daemon::Unknown => Err(Error::AlreadyMounted(path)),
+        };
     }
     match fs::read_dir(&path) {
         Ok(_) => Ok(path),

@@ -4,7 +4,7 @@
 //! which may be part of an exit. So every loss counts.
 
 use super::Vfs;
-use crate::node::Node;
+use crate::node::{Link, Node};
 use crate::process::Caller;
 use crate::recovery::record::LostWritesRecord;
 use crate::recovery::{Change, Kind};
@@ -28,6 +28,17 @@ impl Vfs {
         if !was_reported {
             self.report_lost_write(&handle.node, errno, "pages of a mapping could not be stored");
         }
+    }
+
+    /// Reports the changes of the files that a forced unmount has cut off, and returns the count and the last loss.
+    pub fn final_lost_writes(&self) -> String {
+        for handle in self.open_nodes(|handle| handle.open.is_writable && handle.check().is_ok()) {
+            if handle.node.dirty().is_some() && handle.node.link() != Link::Unlinked {
+                self.report_lost_write(&handle.node, Errno::ENOTCONN, "the mount ended while the file was open");
+            }
+        }
+        let lost = self.lost_writes.lock();
+        format!("{} {}", lost.count, lost.last)
     }
 
     /// Returns the number of losses since the mount was made.

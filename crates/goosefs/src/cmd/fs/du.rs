@@ -69,7 +69,7 @@ impl std::ops::AddAssign for CachedBytes {
 }
 
 pub async fn run(args: &Args, context: &Context) -> CommandResult {
-    let Located { context, path } = args.path.locate(context).await?;
+    let Located { context, path, .. } = args.path.locate(context).await?;
     let fs = context.connect_at(&[&path]).await?;
     let workers = if args.group { worker_addresses(&fs).await? } else { BTreeMap::new() };
     if !args.json {

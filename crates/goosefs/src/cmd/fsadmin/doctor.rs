@@ -21,6 +21,7 @@ mod storage;
 mod stores;
 mod sync;
 mod upgrade;
+mod writes;
 
 use crate::cmd::local::connectable_address;
 use crate::cmd::place::Place;
@@ -141,7 +142,9 @@ pub async fn run_at(args: &PathArgs, context: &Context) -> CommandResult {
         Some(place) => {
             let located = place.locate(context).await?;
             let fs = located.context.connect_at(&[&located.path]).await?;
-            callers_checks(&fs, Some(&located.path.path)).await?
+            let mut findings = callers_checks(&fs, Some(&located.path.path)).await?;
+            findings.extend(located.mount_point.and_then(writes::check).map(|finding| ("writes", finding)));
+            findings
         }
         None => callers_checks(&context.connect().await?, None).await?,
     };

@@ -31,10 +31,12 @@ pub fn spawn() -> CommandResult {
     command.args(env::args_os().skip(1)).env(MARKER, "1");
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut daemon = command.spawn().context("cannot start the daemon")?;
-    io::copy(&mut daemon.stderr.take().expect("standard error is piped"), &mut io::stderr())?;
+    let mut errors = daemon.stderr.take().expect("standard error is piped");
+    // The exit status must tell whether the mount exists, even if its messages cannot be shown.
+    io::copy(&mut errors, &mut io::stderr()).or_else(|_| io::copy(&mut errors, &mut io::sink()))?;
     let output = io::read_to_string(daemon.stdout.take().expect("standard output is piped"))?;
     if let Some(message) = output.strip_suffix(READY) {
-        io::stdout().write_all(message.as_bytes())?;
+        io::stdout().write_all(message.as_bytes()).ok();
         return Ok(ExitCode::SUCCESS);
     }
     match daemon.wait()? {
@@ -57,6 +59,7 @@ pub fn leave_session() -> io::Result<()> {
 /// Lets go of the caller's streams, and signals readiness so that the parent exits.
 pub fn detach(log: &File) -> io::Result<()> {
     dup2_stdin(File::open("/dev/null")?)?;
-    io::stdout().write_all(READY.as_bytes())?;
+    // The parent may have been killed.
+    io::stdout().write_all(READY.as_bytes()).ok();
     Ok(dup2_stdout(log).and_then(|()| dup2_stderr(log))?)
 }

@@ -41,6 +41,7 @@ pub fn build(settings: &Settings, mount_point: PathBuf, root: GfsPath, options: 
         web: settings.switch("goosefs.fuse.web.enabled").then_some(web),
         root,
         mount_point,
+        replaces_stale_mount: false,
         options,
         memory_bytes: settings.bytes(MEMORY),
         timeout,

@@ -148,6 +148,7 @@ pub async fn supervise(
 ) -> CommandResult {
     let path = &config.root;
     let mount_point = config.mount_point.display();
+    crate::streams::make_output_optional();
     if log.is_some() {
         background::leave_session().context("cannot detach from the terminal")?;
     }

@@ -165,9 +165,10 @@ impl PrivateCluster {
     async fn run_mount(&self, mut settings: Settings, mount_point: MountPoint, summary: &str) -> CommandResult {
         let root = GfsPath::parse(&format!("/{}", self.store.name))?;
         let arguments = daemon_arguments(&settings, &self.mount_options, &mount_point.path, root.as_str());
-        let config = fuse_mount::configure(&self.mount_options, mount_point.path.clone(), root.into(), &mut settings)?;
+        let mut config =
+            fuse_mount::configure(&self.mount_options, mount_point.path.clone(), root.into(), &mut settings)?;
         let launch = fuse_mount::launch(arguments, self.log.as_ref())?.for_own_servers(self.daemon_environment());
-        mount_point.create()?;
+        mount_point.prepare(&mut config)?;
         let announce = || {
             print!("{summary}");
             drop(mount_point);

@@ -2,12 +2,12 @@
 
 use super::state;
 use crate::cmd::{format, place};
-use ::fuse::{Daemon, Mounted};
+use ::fuse::{Config, Daemon, Mounted};
 use anyhow::{Context as _, bail, ensure};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-/// A directory without a GooseFS mount. The user's other commands for it wait until this is dropped.
+/// A directory without a live GooseFS mount. The user's other commands for it wait until this is dropped.
 pub struct MountPoint {
     /// Absolute, and free of symbolic links.
     pub path: PathBuf,
@@ -15,7 +15,9 @@ pub struct MountPoint {
 }
 
 impl MountPoint {
-    /// Waits for a concurrent command, and removes a mount whose processes have died. Fails if a mount is alive.
+    /// Waits for a concurrent command, and fails if a mount is alive.
+    ///
+    /// A dead mount stays for now. If this command fails too, programs must not find the bare directory.
     pub fn claim(directory: &Path, state_parent: &Path) -> anyhow::Result<MountPoint> {
         let path = place::resolve(directory)?;
         let shown = path.display();
@@ -23,11 +25,8 @@ impl MountPoint {
         state::create_private(&locks)?;
         let lock = state::open_lock(&locks.join(state::digest(&[&path.to_string_lossy()])))?;
         lock.lock().with_context(|| format!("cannot lock a file in {}", locks.display()))?;
-        if let Ok(mounted) = Mounted::at_resolved(path.clone()) {
-            if mounted.daemon() != Daemon::Exited {
-                bail!("{shown} is already mounted; run `goosefs umount {shown}`, or choose another directory");
-            }
-            mounted.force_unmount()?;
+        if Mounted::at_resolved(path.clone()).is_ok_and(|mounted| mounted.daemon() != Daemon::Exited) {
+            bail!("{shown} is already mounted; run `goosefs umount {shown}`, or choose another directory");
         }
         ensure!(path.is_dir() || !path.exists(), "cannot mount at {shown}: it is not a directory");
         Ok(MountPoint { path, _lock: lock })
@@ -45,7 +44,12 @@ impl MountPoint {
         Ok(())
     }
 
-    pub fn create(&self) -> anyhow::Result<()> {
+    /// Creates the directory, or lets `config` replace the dead mount that covers it.
+    pub fn prepare(&self, config: &mut Config) -> anyhow::Result<()> {
+        if Mounted::at_resolved(self.path.clone()).is_ok() {
+            config.replaces_stale_mount = true;
+            return Ok(());
+        }
         format::create_directory(&self.path)
     }
 }

@@ -16,7 +16,7 @@ pub async fn locate(uri: &StoreUri, context: &Context) -> anyhow::Result<Located
     if let Some(fs) = configured_cluster(&context.settings).await? {
         for path in paths_of(uri, &fs).await? {
             names.push(path.to_string());
-            found.push(Located { context: context.clone(), path: path.into() });
+            found.push(Located { context: context.clone(), path: path.into(), mount_point: None });
         }
     }
     // A bind mount repeats a cluster, and so do settings that point at a private one.
@@ -32,7 +32,11 @@ pub async fn locate(uri: &StoreUri, context: &Context) -> anyhow::Result<Located
         let context = Context::new(mount.settings);
         for path in paths_of(uri, &context.connect().await?).await? {
             names.push(mount.mount_point.join(path.below(&mount.path).unwrap_or_default()).display().to_string());
-            found.push(Located { context: context.clone(), path: path.into() });
+            found.push(Located {
+                context: context.clone(),
+                path: path.into(),
+                mount_point: Some(mount.mount_point.clone()),
+            });
         }
     }
     match found.pop() {
