@@ -63,6 +63,7 @@ def test_a_mount_whose_log_is_full_stores_every_file(run, bucket, tmp_path):
     assert bucket.contents() == {"large": large} | {str(n): b"%d\n" % n for n in range(1, 61)}
 
 
+@pytest.mark.full
 def test_the_cache_and_the_spool_leave_space_on_a_small_home(run, bucket, tmp_path):
     data = content(30 * MIB)
     (tmp_path / "f").write_bytes(data)
@@ -109,6 +110,7 @@ def test_a_mount_that_a_full_disk_ends_leaves_errors_until_the_next_one_serves(r
     assert acknowledged.items() <= bucket.contents().items()
 
 
+@pytest.mark.full
 def test_a_rewrite_that_cannot_continue_keeps_the_old_object(cluster, bucket, start_mount):
     bucket.put("f", b"old")
     mount = start_mount(cluster, options="goosefs.fuse.spool.quota=1MB")
@@ -126,8 +128,8 @@ def test_a_rewrite_that_cannot_continue_keeps_the_old_object(cluster, bucket, st
     assert (mount / "f").read_bytes() == bucket.get("f") == b"old"
 
 
-@pytest.mark.parametrize("output", ["/dev/full", "a closed pipe"])
-@pytest.mark.parametrize("roles", ["local", "master worker proxy"])
+@pytest.mark.parametrize("output", ["/dev/full", pytest.param("a closed pipe", marks=pytest.mark.full)])
+@pytest.mark.parametrize("roles", ["local", pytest.param("master worker proxy", marks=pytest.mark.full)])
 def test_servers_work_although_no_output_can_be_written(run, bucket, roles, output):
     keys = ["master.rpc", "master.web", "master.internal.rpc", "worker.rpc", "worker.web", "proxy.web"]
     ports = dict(zip(keys, free_ports(len(keys)), strict=True))
