@@ -9,6 +9,7 @@ mod bridge;
 mod error;
 mod files;
 mod handles;
+mod hits;
 mod known;
 mod login;
 mod message;

@@ -4,19 +4,19 @@
 
 use crate::error::{Exception, Result};
 use crate::handles;
+use crate::hits::Hits;
 use crate::runtime;
 use bytes::Bytes;
 use client::FileSystem;
 use client::guard::Guard;
 use client::read_ahead::{ChunkPolicy, ChunkReadAhead};
 use parking_lot::Mutex;
-use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::{sleep, timeout};
-use types::{BlockId, FileId};
+use tokio::time::sleep;
+use types::FileId;
 
 const READ_AHEAD: ChunkPolicy = ChunkPolicy {
     // A worker fetches this much for a miss, so each chunk is one request to the store.
@@ -27,8 +27,6 @@ const READ_AHEAD: ChunkPolicy = ChunkPolicy {
 };
 /// A stream loses its read-ahead data after one to two of these intervals without a read.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a worker may take to report how much of a block it holds.
-const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Bytes of the reads in progress. Further reads wait.
 static READ_BUDGET: Semaphore = Semaphore::const_new(64 << 20);
@@ -36,11 +34,9 @@ static READ_BUDGET: Semaphore = Semaphore::const_new(64 << 20);
 static AHEAD_BUDGET: Semaphore = Semaphore::const_new(64);
 
 pub struct Reader {
-    fs: FileSystem,
     file: Arc<client::Reader>,
     chunks: ChunkReadAhead<Exception>,
-    /// For each block read so far, its cached bytes at the first read, minus those read since.
-    unread_cached_bytes: Mutex<HashMap<BlockId, u64>>,
+    hits: Arc<Hits>,
     /// The version at the open. The first read switches to a newer one if this one is neither cached nor stored.
     opened: FileId,
     /// The guard that is yet to be told of such a switch.
@@ -58,13 +54,19 @@ pub struct Data {
 impl Reader {
     pub fn new(fs: &FileSystem, file: client::Reader) -> Reader {
         let file = Arc::new(file.with_own_read_ahead());
+        let hits = Arc::new(Hits::new(fs, &file));
         let source = file.clone();
+        let source_hits = hits.clone();
         let chunks = ChunkReadAhead::new(READ_AHEAD, file.status().length, &AHEAD_BUDGET, move |range| {
             let file = source.clone();
-            runtime::spawn(move || async move { Ok(file.read_at(range.start, range.end - range.start).await?) })
+            let hits = source_hits.clone();
+            runtime::spawn(move || async move {
+                hits.before_fetch(&range).await?;
+                Ok(file.read_at(range.start, range.end - range.start).await?)
+            })
         });
         let opened = file.status().file;
-        Reader { fs: fs.clone(), file, chunks, unread_cached_bytes: Mutex::default(), opened, guard: Mutex::default() }
+        Reader { file, chunks, hits, opened, guard: Mutex::default() }
     }
 
     /// Makes the reader tell `guard` if it serves a newer version than it was opened with.
@@ -76,7 +78,7 @@ impl Reader {
     /// ends at `read_end`. Cancel-safe.
     pub async fn read(&self, range: Range<u64>, read_end: u64, reads_ahead: bool) -> Result<Data> {
         let length = u32::try_from(range.end - range.start).expect("Java splits long reads");
-        let cached_bytes = self.count_cached(&range).await?;
+        let cached_bytes = self.hits.count(&range).await?;
         let memory = READ_BUDGET.acquire_many(length).await.expect("the semaphore is never closed");
         let is_cold = cached_bytes < u64::from(length);
         let parts = if reads_ahead {
@@ -96,36 +98,6 @@ impl Reader {
     pub fn unbuffer(&self) {
         self.chunks.reset();
     }
-
-    /// Estimates how much of `range` was cached before this stream first read its blocks.
-    async fn count_cached(&self, range: &Range<u64>) -> Result<u64> {
-        let blocks = &self.file.status().blocks;
-        let first = blocks.partition_point(|block| block.offset + block.length <= range.start);
-        let mut total = 0;
-        for block in blocks[first..].iter().take_while(|block| block.offset < range.end) {
-            let known = self.unread_cached_bytes.lock().get(&block.block).copied();
-            let initial = match known {
-                Some(bytes) => bytes,
-                None if self.file.status().cached_percent == 100 => block.length,
-                None => self.query(block.clone()).await?,
-            };
-            let wanted = overlap(range, &(block.offset..block.offset + block.length));
-            let mut by_block = self.unread_cached_bytes.lock();
-            // A fully cached block stays cached however often it is read.
-            let unread =
-                by_block.entry(block.block).or_insert(if initial >= block.length { u64::MAX } else { initial });
-            let cached = (wanted.end - wanted.start).min(*unread);
-            *unread -= cached;
-            total += cached;
-        }
-        Ok(total)
-    }
-
-    async fn query(&self, block: client::BlockStatus) -> Result<u64> {
-        let fs = self.fs.clone();
-        runtime::spawn(move || async move { Ok(timeout(QUERY_TIMEOUT, fs.cached_bytes(&block)).await.unwrap_or(0)) })
-            .await
-    }
 }
 
 /// Returns the memory of idle streams to the read-ahead budget. Runs forever.
@@ -136,8 +108,4 @@ pub async fn release_idle_buffers() {
             reader.chunks.release_if_idle();
         }
     }
-}
-
-fn overlap(a: &Range<u64>, b: &Range<u64>) -> Range<u64> {
-    a.start.max(b.start)..a.end.min(b.end)
 }

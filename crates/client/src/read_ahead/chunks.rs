@@ -15,10 +15,12 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 /// How long a read-ahead fetch may continue after a seek or close, so that the next reader finds the data cached.
 const ABANDONED_FETCH_TIMEOUT: Duration = Duration::from_secs(5);
+/// After a read that has waited this long, the window does not grow. On a slow link, more chunks only delay each other.
+const SLOW_READ: Duration = Duration::from_secs(1);
 
 type Fetch<E> = BoxFuture<'static, Result<Bytes, E>>;
 
@@ -38,11 +40,12 @@ struct Window<E> {
     /// Adjacent chunks from the end of the run on.
     chunks: VecDeque<Chunk<E>>,
     is_idle: bool,
+    has_been_slow: bool,
 }
 
 impl<E> Window<E> {
     fn new() -> Window<E> {
-        Window { run: Run::default(), first_read_end: 0, chunks: VecDeque::new(), is_idle: false }
+        Window { run: Run::default(), first_read_end: 0, chunks: VecDeque::new(), is_idle: false, has_been_slow: false }
     }
 }
 
@@ -74,7 +77,10 @@ impl<E: Clone + Send + Sync + 'static> ChunkReadAhead<E> {
 
     /// Like [`ChunkReadAhead::read`], for one part of a longer read that ends at `read_end`.
     pub async fn read_part(&self, range: &Range<u64>, read_end: u64, is_cold: bool) -> Result<Vec<Bytes>, E> {
-        self.collect(self.advance(range, read_end, is_cold), range).await
+        let started = Instant::now();
+        let parts = self.collect(self.advance(range, read_end, is_cold), range).await?;
+        self.window.lock().has_been_slow |= started.elapsed() >= SLOW_READ;
+        Ok(parts)
     }
 
     /// Reads only `range`, without using or moving the window.
@@ -106,12 +112,15 @@ impl<E: Clone + Send + Sync + 'static> ChunkReadAhead<E> {
             window.chunks.clear();
         }
         let requested_to = window.chunks.back().map_or(range.start, |last| last.range.end);
-        if window.chunks.is_empty() && !window.run.is_continued_by(range) {
+        if window.chunks.is_empty() && !self.policy.continues(&window.run, range) {
             window.first_read_end = read_end;
         }
         let is_isolated = range.end <= window.first_read_end && self.file_bytes > self.policy.chunk_bytes;
         let reach = if is_isolated { window.first_read_end } else { self.file_bytes };
-        let limit = range.end + self.policy.ahead_bytes(&mut window.run, range, is_cold);
+        // A window that grows only to the size of the unused budget leaves as much again to other files.
+        let spare_chunks = if window.has_been_slow { 0 } else { self.budget.available_permits() as u64 };
+        let spare_bytes = spare_chunks.saturating_mul(self.policy.chunk_bytes);
+        let limit = range.end + self.policy.ahead_bytes(&mut window.run, range, is_cold, spare_bytes);
         let end = if limit > range.end { reach } else { range.end };
         for part in self.policy.split(requested_to..end).take_while(|part| part.start < limit) {
             if part.end <= range.end {
@@ -168,5 +177,38 @@ mod tests {
         let parts = file.read(&(200..4 * MIB), true).await.expect("the fetch succeeds");
         assert_eq!(parts.concat().len(), to_usize(4 * MIB - 200));
         assert_eq!(*fetched.lock(), [0, 1, 2, 3], "without permits, only the requested chunk is fetched");
+    }
+
+    /// Reads a cold file of 128 MiB in `ranges`, from a store whose requests all take `latency`. Returns the number of
+    /// round trips for which the reader has waited. The clock must be paused.
+    async fn round_trips(budget: &'static Semaphore, latency: Duration, ranges: Vec<Range<u64>>) -> u128 {
+        let file = ChunkReadAhead::<()>::new(CHUNKS, 128 * MIB, budget, move |range| {
+            let data = Bytes::from(vec![0; to_usize(range.end - range.start)]);
+            tokio::time::sleep(latency).map(|()| Ok(data)).boxed()
+        });
+        let started = Instant::now();
+        for range in ranges {
+            file.read(&range, true).await.expect("the fetch succeeds");
+            // Lets the tasks of finished chunks return their permits.
+            tokio::task::yield_now().await;
+        }
+        started.elapsed().as_millis() / latency.as_millis()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_long_cold_scan_widens_its_window_unless_the_store_is_slow() {
+        static BUDGET: Semaphore = Semaphore::const_new(64);
+        let scan = Vec::from_iter(CHUNKS.split(0..128 * MIB));
+        let fast = round_trips(&BUDGET, Duration::from_millis(50), scan.clone()).await;
+        let slow = round_trips(&BUDGET, SLOW_READ, scan).await;
+        assert!(fast <= 8, "{fast} round trips");
+        assert!(slow >= 15, "{slow} round trips");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_cold_scan_of_most_columns_takes_two_round_trips() {
+        static BUDGET: Semaphore = Semaphore::const_new(64);
+        let columns = Vec::from_iter((0..8).map(|index| index * MIB..index * MIB + 3 * MIB / 4));
+        assert_eq!(round_trips(&BUDGET, Duration::from_millis(50), columns).await, 2);
     }
 }

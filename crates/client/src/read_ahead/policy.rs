@@ -56,7 +56,7 @@ impl StreamPolicy {
 pub struct ChunkPolicy {
     /// The size of each positioned read, a multiple of 64 KiB.
     pub chunk_bytes: u64,
-    /// The maximum distance to read ahead.
+    /// The distance to read ahead. Only a long, cold scan exceeds it.
     pub window_bytes: u64,
     /// A run up to this length after a seek does not indicate a scan.
     pub small_read_bytes: u64,
@@ -66,14 +66,27 @@ impl ChunkPolicy {
     /// Adds `request` to `run`, and returns how far to read beyond it.
     ///
     /// The window grows with the run. A cold scan gets all of it at once, because each step of a ramp would cost a
-    /// round trip to the under store.
-    pub(super) fn ahead_bytes(&self, run: &mut Run, request: &Range<u64>, is_cold: bool) -> u64 {
-        let earlier_bytes = run.record(request, 0);
+    /// round trip to the under store. It then grows further, up to `spare_bytes`, because a window takes one round trip.
+    pub(super) fn ahead_bytes(&self, run: &mut Run, request: &Range<u64>, is_cold: bool, spare_bytes: u64) -> u64 {
+        let tolerance_bytes = if self.continues(run, request) { u64::MAX } else { 0 };
+        let earlier_bytes = run.record(request, tolerance_bytes);
         if !PrefetchKind::Chunks.is_enabled() {
             return 0;
         }
         let is_scan = run.span.start == 0 || run.read_bytes > self.small_read_bytes;
-        if is_cold && is_scan { self.window_bytes } else { earlier_bytes.min(self.window_bytes) }
+        if is_cold && is_scan {
+            earlier_bytes.min(spare_bytes).max(self.window_bytes)
+        } else {
+            earlier_bytes.min(self.window_bytes)
+        }
+    }
+
+    /// Returns whether `request` belongs to `run`. A scan of most columns skips the others, so a request may start up
+    /// to a chunk after the previous one, provided that the run still reads two thirds of its span.
+    pub(super) fn continues(&self, run: &Run, request: &Range<u64>) -> bool {
+        let is_near = request.start.checked_sub(run.span.end).is_some_and(|gap| gap <= self.chunk_bytes);
+        let read_bytes = run.read_bytes + (request.end - request.start);
+        run.read_bytes > 0 && is_near && 3 * read_bytes >= 2 * (request.end - run.span.start)
     }
 
     /// Splits a range into chunks that share no piece, which is the unit in which workers cache data.
@@ -95,11 +108,6 @@ pub(super) struct Run {
 }
 
 impl Run {
-    /// Returns whether `request` starts exactly where an earlier one ended.
-    pub(super) fn is_continued_by(&self, request: &Range<u64>) -> bool {
-        self.read_bytes > 0 && request.start == self.span.end
-    }
-
     /// Records a request, and returns the number of bytes that the run had read before it. A request that starts more
     /// than `tolerance_bytes` from the end of the run begins a new one, and so does one that brings the
     /// run's gaps to more than that.
@@ -144,7 +152,7 @@ pub(super) mod tests {
 
     #[test]
     fn only_scans_read_ahead() {
-        let after_seek = |request, is_cold| CHUNKS.ahead_bytes(&mut Run::default(), &request, is_cold);
+        let after_seek = |request, is_cold| CHUNKS.ahead_bytes(&mut Run::default(), &request, is_cold, 0);
         assert_eq!(after_seek(MIB..MIB + 100, true), 0);
         assert_eq!(after_seek(MIB..2 * MIB, false), 0);
         assert_eq!(after_seek(MIB..2 * MIB, true), 8 * MIB);
@@ -154,9 +162,19 @@ pub(super) mod tests {
     #[test]
     fn a_warm_window_grows_with_the_run_until_a_seek() {
         let mut run = Run::default();
-        let ahead =
-            [0, 3, 6, 9, 13].map(|mib| CHUNKS.ahead_bytes(&mut run, &(mib * MIB..(mib + 3) * MIB), false) / MIB);
+        let ahead = [0, 3, 6, 9, 14]
+            .map(|mib| CHUNKS.ahead_bytes(&mut run, &(mib * MIB..(mib + 3) * MIB), false, 64 * MIB) / MIB);
         assert_eq!(ahead, [0, 3, 6, 8, 0]);
+    }
+
+    #[test]
+    fn a_run_survives_only_short_gaps_that_leave_it_dense() {
+        let mut run = Run::default();
+        run.record(&(0..MIB / 2), 0);
+        assert!(CHUNKS.continues(&run, &(MIB..3 * MIB / 2)));
+        assert!(!CHUNKS.continues(&run, &(MIB..MIB + 100)), "half of the bytes are skipped");
+        assert!(!CHUNKS.continues(&run, &(2 * MIB..10 * MIB)), "the gap exceeds a chunk");
+        assert!(!CHUNKS.continues(&run, &(100..MIB)), "the request goes back");
     }
 
     #[test]
