@@ -1,0 +1,52 @@
+"""Interrupts every operation that changes a store, lets another program react, and looks for lost content."""
+
+import random
+
+import pytest
+
+from conftest import rounds
+from fuse.conftest import needs_root
+from interruptions.cases import Interruption, Reaction
+from interruptions.judge import losses
+from interruptions.operations import OPERATIONS
+
+# The judge knows the races of MinIO, and only root can abort the connection of a killed mount.
+pytestmark = [pytest.mark.minio, needs_root]
+
+SEED = 1
+SAMPLED_CASES = 60
+# Some requests depend on timing or are sent only once by a server, so not every recorded point comes again.
+REACHED_SHARE = 0.75
+
+
+def check(cases, outcomes):
+    faults = [f"{sorted(lost)} lost by {outcome}" for outcome in outcomes if (lost := losses(outcome))]
+    assert not faults, "\n".join(faults)
+    assert len(outcomes) >= REACHED_SHARE * len(cases)
+
+
+def test_a_sample_of_interruptions_loses_nothing(start_sweep):
+    sweep = start_sweep()
+    cases = sweep.plan(OPERATIONS, Interruption)
+    cases = random.Random(SEED).sample(cases, min(rounds(SAMPLED_CASES), len(cases)))
+    check(cases, sweep.run(cases))
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("interruption", Interruption, ids=lambda interruption: interruption.name.lower())
+def test_no_interruption_loses_content(start_sweep, interruption):
+    sweep = start_sweep()
+    cases = sweep.plan(OPERATIONS, [interruption])
+    outcomes = sweep.run(cases)
+    check(cases, outcomes)
+    assert {outcome.case.operation for outcome in outcomes} == set(OPERATIONS)
+
+
+def test_the_sweep_finds_that_release_0_5_deletes_sources_whose_copies_were_removed(start_sweep, old_binary):
+    sweep = start_sweep(old_binary)
+    renames = [operation for operation in OPERATIONS if operation.name == "mount: rename a tree"]
+    interruptions = {Interruption.CALLER_DIES, Interruption.HOST_DIES}
+    cases = [case for case in sweep.plan(renames, interruptions) if case.reaction == Reaction.DELETE]
+    faulty = [outcome for outcome in sweep.run(cases) if losses(outcome)]
+    assert {outcome.case.interruption for outcome in faulty} == interruptions
+    assert all(outcome.case.key == "dst/a" and losses(outcome) == {b"<old src/a>"} for outcome in faulty)
