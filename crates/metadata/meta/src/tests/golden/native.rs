@@ -98,6 +98,23 @@ fn patch_entries_and_records_are_pinned() {
 }
 
 #[test]
+fn edits_claims_and_store_directories_are_pinned() {
+    let file =
+        CreateFile { path: path("/a"), block_bytes: 4, recursive: true, mode: Mode::new(0o640), write_type: None };
+    let begin = BeginGeneration { file, condition: Condition::Generation(ContainerId(5)), headers: None };
+    let ops = [
+        Op::Native(NativeOp::BeginEdit(begin)),
+        Op::Native(NativeOp::RecordStoreDirectory(MountId(1), 7)),
+        Op::Session(SessionId(300), SessionOp::Claim(ContainerId(5), Completion::default())),
+    ];
+    let mut text = ops.map(|op| line("entry", &entry(op))).concat();
+    let mut inode = Inode::clone(&World::native("/a!").status("/a").spot.inode);
+    inode.extend(|extension| (extension.claimant, extension.store_directory) = (Some(SessionId(300)), Some(7)));
+    text += &line("inode", &inode);
+    expect_file!["../../../golden/claims.txt"].assert_eq(&text);
+}
+
+#[test]
 fn a_presumed_directory_is_pinned() {
     let mut inode = Inode::clone(&World::native("/a/f!").status("/a").spot.inode);
     inode.extend(|extension| extension.presumed = true);
