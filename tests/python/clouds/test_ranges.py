@@ -1,11 +1,15 @@
 """Cold reads from COS and OSS use parallel ranges, and still verify the whole object."""
 
+import errno
+import os
 import random
 
 import pytest
 
 from clouds.bucket import byte_range
 from clouds.vendors import Cos, Oss
+from fuse.conftest import fails
+from fuse.mount import Mount, why_unavailable
 
 CONTENT = random.Random(0).randbytes((9 << 20) + 1)
 
@@ -52,3 +56,27 @@ def test_damage_in_any_range_fails_the_read_and_is_not_cached(cluster, store, po
         done = cluster.run("fs", "cat", f"/data/{offset}", text=False)
         assert done.returncode and b"corrupted in transit" in done.stderr and len(done.stdout) < len(CONTENT)
         assert cluster.client().read_file(f"/data/{offset}") == CONTENT
+
+
+@pytest.mark.skipif(bool(why_unavailable()), reason="needs FUSE")
+@pytest.mark.parametrize("store", [Cos], indirect=True)
+@pytest.mark.parametrize("options", ["", "direct_io"])
+def test_damage_fails_a_mounts_descriptors_and_drops_their_pages(cluster, store, options):
+    cluster.cli(*store.create_arguments("data"))
+    with Mount(cluster, options=options) as mount:
+        for offset in [100, 5 << 20]:
+            store.put(str(offset), CONTENT)
+            damage_next_read(store, offset)
+            path = mount / str(offset)
+            reader, bystander = os.open(path, os.O_RDONLY), os.open(path, os.O_RDONLY)
+            with fails(errno.EIO):
+                while os.read(reader, 128 << 10):
+                    pass
+            with fails(errno.EIO):
+                os.pread(bystander, 1, len(CONTENT) - 1)
+            store.clear()
+            assert path.read_bytes() == CONTENT
+            assert sum(request.response_bytes for request in store.requests("GetObject")) == len(CONTENT)
+            for descriptor in [reader, bystander]:
+                with fails(errno.EIO):
+                    os.close(descriptor)

@@ -8,6 +8,7 @@ import pytest
 
 from conftest import eventually
 from fuse.mount import read_and_drop_pages
+from fuse.test_confirmations import let_confirmations_expire
 from fuse.test_dense_reads import worker_metric
 from jobs.conftest import fetched
 from jobs.test_warming import MISSES, completed
@@ -25,6 +26,8 @@ def free(cluster, files):
     eventually(lambda: cluster.cli("fs", "ls", "-R", "/data/t").count("100%") == len(files), 60)
     cluster.cli("job", "free", "/data/t")
     eventually(lambda: worker_metric(cluster, "blocks") == 0, 60)
+    eventually(lambda: "100%" not in cluster.cli("fs", "ls", "-R", "/data/t"), 60)
+    let_confirmations_expire()
 
 
 def test_tar_fetches_many_files_at_once_and_each_only_once(files, mount, proxy, tmp_path):
@@ -39,26 +42,23 @@ def test_tar_fetches_many_files_at_once_and_each_only_once(files, mount, proxy, 
     assert fetched(proxy) == list(files)
 
 
-@pytest.mark.parametrize("options, is_fetched", [("", False), ("direct_io", True)])
-def test_freed_files_are_fetched_again_only_if_the_kernel_lacks_them(
-    files, cluster, start_mount, proxy, options, is_fetched
-):
+@pytest.mark.parametrize("options", ["", "direct_io"])
+def test_freed_files_are_prefetched_again(files, cluster, start_mount, proxy, options):
     mount = start_mount(cluster, options=options)
     mount.sh("tar -cf - t | wc -c")
     free(cluster, files)
     proxy.clear()
     with proxy.hold("GetObject", "t/b/*") as held:
         tar = subprocess.Popen(["bash", "-c", "tar -cf - t | wc -c"], cwd=mount.path)
-        held.wait(11 if is_fetched else 0)
+        held.wait(11)
     assert tar.wait(60) == 0
-    assert fetched(proxy) == (list(files) if is_fetched else [])
+    assert fetched(proxy) == list(files)
 
 
 def test_a_later_epoch_reads_evicted_files_that_were_overwritten_outside(files, cluster, mount, bucket):
     for key in files:
         read_and_drop_pages(mount / key)
     free(cluster, files)
-    eventually(lambda: "100%" not in cluster.cli("fs", "ls", "-R", "/data/t"), 60)
     replaced = {key: b"a longer version" for key in list(files)[::4]}
     bucket.put_many(replaced)
     assert {key: (mount / key).read_bytes() for key in reversed(files)} == files | replaced

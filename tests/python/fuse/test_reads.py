@@ -97,6 +97,8 @@ def test_master_calls_of_opening_and_reading_a_cached_file(
 ):
     bucket.put("f", b"data")
     cluster = start_cluster(flags=["--freshness", "1h", *flags])
+    cluster.cli("fs", "load", "/data/f")
+    eventually(lambda: "100%" in cluster.cli("fs", "ls", "/data/f"))
     # A permission check would also renew the root's attributes.
     mount = start_mount(cluster, options=options and f"{options},attr_timeout=600")
     for _ in range(2):

@@ -7,7 +7,7 @@ use crate::node::Node;
 use crate::recovery::record::HandleRecord;
 use crate::recovery::{Change, Kind, Records};
 use crate::vfs::{Actor, Listing, Preread, Reading};
-use client::FileSystem;
+use client::{FileSystem, Integrity};
 use fuser::{Errno, FileHandle};
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -24,6 +24,8 @@ pub(crate) struct Handle {
     pub open: HandleRecord,
     /// The error of a failed commit, which every later write and `close` repeats.
     failure: Mutex<Option<Errno>>,
+    /// After a checksum mismatch, every read and `close` fails.
+    pub integrity: Integrity,
     /// The kernel drops the node's pages before it uses this handle.
     pub drops_pages: AtomicBool,
     pub opened: Instant,
@@ -65,6 +67,7 @@ impl Handles {
         records: &Records,
     ) -> Arc<Handle> {
         let mut state = node.state.lock();
+        let integrity = state.integrity_for_open();
         state.handles += 1;
         state.writers += u32::from(open.is_writable);
         state.overwriters += u32::from(open.overwrites);
@@ -72,7 +75,8 @@ impl Handles {
         drop(state);
         let (opened, failure) = (Instant::now(), Mutex::new(open.failure.map(Errno::from_i32)));
         let (used, (drops_pages, preread, reading, listing)) = (Mutex::new(opened), Default::default());
-        let handle = Handle { id, node, fs, open, failure, drops_pages, opened, used, preread, reading, listing };
+        let handle =
+            Handle { id, node, fs, open, failure, integrity, drops_pages, opened, used, preread, reading, listing };
         self.open.lock().entry(id).insert_entry(Arc::new(handle)).get().clone()
     }
 

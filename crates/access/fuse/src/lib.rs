@@ -2,7 +2,8 @@
 //!
 //! A mount has two processes. The `supervisor` holds the kernel's connection and restarts the `daemon`, which continues
 //! from the records in `recovery`. In the daemon, `kernel` decodes requests and `vfs` serves them through
-//! [`client::files`]. `nodes` mirrors the kernel's inode cache, and `edit` turns writes into new generations.
+//! [`client::files`]. `nodes` mirrors the kernel's inode cache, `open` decides which version a file is opened at, and
+//! `edit` turns writes into new generations.
 //! In Kubernetes a third process, the `keeper`, mounts and outlives the supervisor.
 //! `design/fuse.md` explains the design.
 
@@ -22,6 +23,7 @@ mod metrics;
 mod mount_table;
 mod node;
 mod nodes;
+mod open;
 mod opener;
 mod options;
 mod origin;

@@ -8,6 +8,7 @@ use crate::edit::{Edit, OpenEdit};
 use crate::nodes::inode_number;
 use crate::opener::{Opener, Stage};
 use crate::vfs::{Passthrough, now};
+use client::Integrity;
 use client::files::Entry;
 use fuser::INodeNo;
 use parking_lot::Mutex;
@@ -24,6 +25,8 @@ pub(crate) struct Node {
     pub state: Mutex<State>,
     /// Held for reading by reads, and for writing by anything that changes the file or its name.
     pub content: RwLock<Content>,
+    /// Held by an `open` while it confirms the version. Lock order: first.
+    pub opening: tokio::sync::Mutex<()>,
     /// Held by an `open` while it gives the kernel a new length. Lock order: before `content`.
     pub announcing: tokio::sync::Mutex<()>,
 }
@@ -66,10 +69,8 @@ pub(crate) struct State {
     /// Wrapping counts of reads and changes, either of which may leave pages in the kernel's cache.
     pub read_count: u32,
     pub change_count: u32,
-    /// The latest `open` for reading.
-    pub opened_at: Option<Instant>,
-    /// When the kernel last requested the first page.
-    pub first_page_read_at: Option<Instant>,
+    /// Covers the reads of all handles, because they share the kernel's pages.
+    integrity: Option<Integrity>,
     /// The generation whose attributes the kernel has.
     pub announced: Option<FileId>,
     pub announced_length: u64,
@@ -145,8 +146,7 @@ impl Node {
             overwriters: 0,
             read_count: 0,
             change_count: 0,
-            opened_at: None,
-            first_page_read_at: None,
+            integrity: None,
             announced: None,
             announced_length,
             has_stale_pages: false,
@@ -160,6 +160,7 @@ impl Node {
             created,
             state: Mutex::new(state),
             content: RwLock::default(),
+            opening: tokio::sync::Mutex::default(),
             announcing: tokio::sync::Mutex::default(),
         })
     }
@@ -210,8 +211,6 @@ impl Node {
             state.link = Link::Current;
             state.is_path_unverified = false;
             state.has_stale_pages = true;
-            state.opened_at = None;
-            state.first_page_read_at = None;
         }
         may_move
     }
@@ -272,6 +271,17 @@ impl State {
 
     pub fn is_announced(&self) -> bool {
         self.announced == Some(self.entry.status.file)
+    }
+
+    /// Returns the integrity for a new handle. After a checksum mismatch, that handle starts without the old pages.
+    pub fn integrity_for_open(&mut self) -> Integrity {
+        self.has_stale_pages |= self.take_violation();
+        self.integrity.get_or_insert_default().clone()
+    }
+
+    /// Returns true once after each checksum mismatch. The caller must discard the kernel's pages.
+    pub fn take_violation(&mut self) -> bool {
+        self.integrity.take_if(|integrity| integrity.is_violated()).is_some()
     }
 
     pub fn mark_announced(&mut self) {

@@ -47,6 +47,7 @@ use crate::kernel::{Connection, Interrupts};
 use crate::locks::Locks;
 use crate::metrics::Metrics;
 use crate::nodes::Nodes;
+use crate::open::Confirmations;
 use crate::process::{Caller, Processes};
 use crate::recovery::Records;
 use crate::recovery::record::{Identity, LostWritesRecord};
@@ -86,7 +87,7 @@ pub(crate) struct Vfs {
     memberships: permissions::Memberships,
     recent_names: cache::RecentNames,
     open_predictor: cache::OpenPredictor,
-    evicted_pages: verify::EvictedPages,
+    confirmations: Confirmations,
     reopens: reopen::Reopens,
     refusals: refusals::Refusals,
     walks: walks::Walks,
@@ -123,7 +124,7 @@ impl Vfs {
             memberships: permissions::Memberships::default(),
             recent_names: cache::RecentNames::default(),
             open_predictor: cache::OpenPredictor::default(),
-            evicted_pages: verify::EvictedPages::default(),
+            confirmations: Confirmations::default(),
             reopens: reopen::Reopens::default(),
             refusals: refusals::Refusals::default(),
             walks: walks::Walks::default(),

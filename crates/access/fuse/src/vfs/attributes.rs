@@ -1,12 +1,12 @@
 //! `getattr`, `setattr`, `access` and `statfs`.
 
 use super::Vfs;
-use super::open::Attempt;
 use crate::budget::length_of;
 use crate::edit::Editor;
 use crate::error::{Result, errno, inode_errno};
 use crate::node::{Link, Node};
 use crate::nodes::inode_of;
+use crate::open::Attempt;
 use crate::opener::Opener;
 use crate::process::Caller;
 use client::FileSystem;

@@ -6,6 +6,7 @@ use crate::edit::Editor;
 use crate::error::{Result, errno};
 use crate::handle::Handle;
 use crate::node::{Content, Link, Node, is_regular};
+use crate::open::{Attempt, continues_with};
 use crate::opener::Opener;
 use crate::process::Caller;
 use crate::recovery::record::HandleRecord;
@@ -29,16 +30,6 @@ pub(crate) struct Opened {
     pub handle: FileHandle,
     pub flags: FopenFlags,
     pub backing: Option<Arc<Backing>>,
-}
-
-/// The position of a request within its system call. Only the first may fail because the file has changed.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Attempt {
-    First,
-    /// The kernel's retry, after a new lookup.
-    Retry,
-    /// The daemon has just found the file itself, and has checked the caller's permission.
-    Checked,
 }
 
 impl Vfs {
@@ -325,8 +316,8 @@ impl Vfs {
             Ok(entry) => {
                 // The supposed retry may be a later call through a bind mount, for which the lookup is too old.
                 let may_move = entry.status.completed && self.refusals.has_found(caller, node.id);
-                let is_updated = node.update(&entry, requested);
-                has_same_rights(&entry, &known) && (is_updated || (may_move && node.move_if_closed(&entry, requested)))
+                let has_same_rights = has_same_rights(&entry, &known);
+                continues_with(node, &entry, requested, may_move && has_same_rights) && has_same_rights
             }
             Err(Errno::ESTALE) => false,
             Err(errno) => return Err(errno),

@@ -36,6 +36,7 @@ impl Vfs {
     ) -> Result<(Vec<Bytes>, Reservation)> {
         let handle = self.handles.get(handle)?;
         self.note_use(&handle);
+        self.check_integrity(&handle)?;
         self.check_file_locks(&handle).await?;
         // With direct I/O, the kernel does not ask for the length.
         if offset >= handle.node.state.lock().length() {
@@ -57,7 +58,9 @@ impl Vfs {
         if offset < committed_end {
             parts = tokio::select! {
                 biased;
-                read = self.read_committed(&handle, &entry, offset..committed_end) => read?,
+                read = self.read_committed(&handle, &entry, offset..committed_end) => {
+                    self.check_integrity(&handle).and(read)?
+                }
                 // A read of data that never returns would otherwise hold its memory for good.
                 () = self.wait_for_exit(caller), if self.config.options.hard => return Err(Errno::EIO),
             };
@@ -67,6 +70,22 @@ impl Vfs {
         }
         self.metrics.read_bytes.inc_by(end - offset);
         Ok((parts, memory))
+    }
+
+    /// Fails a handle that may have returned corrupt bytes, and drops the pages that may hold them.
+    ///
+    /// The error must last: the kernel ignores a failure of its read-ahead, and requests the page again.
+    pub(super) fn check_integrity(&self, handle: &Handle) -> Result<()> {
+        if !handle.integrity.is_violated() {
+            return Ok(());
+        }
+        let is_new = handle.node.state.lock().take_violation();
+        if is_new {
+            let path = handle.node.path();
+            tracing::warn!(%path, "a download did not match the store's checksum; the file's open descriptors now fail");
+            self.discard_pages(&handle.node);
+        }
+        Err(Errno::EIO)
     }
 
     async fn wait_for_exit(&self, caller: Caller) {
@@ -107,9 +126,6 @@ impl Vfs {
 
     /// Cancel-safe: the handle then starts a new stream.
     async fn read_committed(&self, handle: &Handle, entry: &Entry, range: Range<u64>) -> Result<Vec<Bytes>> {
-        if range.start == 0 {
-            self.evicted_pages.note_first_page(&handle.node);
-        }
         if let Some(data) = take_preread(handle, entry.status.file, &range) {
             return Ok(vec![data]);
         }
@@ -121,7 +137,7 @@ impl Vfs {
                 if range.start == 0 {
                     handle.fs.record_open(&entry.status);
                 }
-                let reader = Arc::new(open().map_err(inode_errno)?);
+                let reader = Arc::new(open().map_err(inode_errno)?.with_integrity(handle.integrity.clone()));
                 Reading {
                     read_ahead: StreamReadAhead::new(READ_AHEAD, &reader, self.budget.prefetch.semaphore()),
                     reader,

@@ -14,7 +14,6 @@ use std::collections::HashMap;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
-use std::time::Instant;
 use types::{InodeId, UnixMs};
 
 impl Vfs {
@@ -29,7 +28,6 @@ impl Vfs {
         for (id, record) in self.records.values::<NodeRecord>(Kind::Node)? {
             let node = self.restore_node(INodeNo(id), &record)?;
             let mut state = node.state.lock();
-            state.opened_at = Some(Instant::now());
             state.has_stale_pages = false;
             state.backing_id = record.backing_id;
             drop(state);

@@ -109,7 +109,8 @@ impl Vfs {
             }
         }
         let unlocked = self.unlock_all(&handle.node, |holder| !holder.is_flock && holder.owner == lock_owner).await;
-        handle.check().and(unlocked)
+        let integrity = self.check_integrity(&handle);
+        handle.check().and(integrity).and(unlocked)
     }
 
     pub async fn fsync(&self, handle: FileHandle) -> Result<()> {
