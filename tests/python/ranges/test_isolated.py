@@ -161,6 +161,18 @@ def test_long_ranges_with_gaps_are_no_scan(package, data, sent_bytes):
     assert sent_bytes() <= 11 * MIB
 
 
+def test_a_repeated_query_fetches_nothing(cluster, data, sent_bytes):
+    file = cluster.client().open_file("/data/large")
+    column_bytes = 256 * KIB
+
+    def query():
+        for offset in (10 * MIB, 10 * MIB + column_bytes):
+            assert file.read_at(offset, column_bytes) == data[offset : offset + column_bytes]
+        return sent_bytes()
+
+    assert [query() for _ in range(4)] == [MIB, 0, 0, 0]
+
+
 def test_consecutive_ranges_are_prefetched(s3, proxy):
     for offset in (0, 9 * MIB):
         get_range(s3, "large", offset, 9 * MIB)

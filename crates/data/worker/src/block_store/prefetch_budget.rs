@@ -83,6 +83,12 @@ impl PrefetchBudget {
         self.account.lock().charge(block, length, &pieces);
     }
 
+    /// Returns whether any of `pieces` was charged by [`PrefetchBudget::charge`], and has not been read since.
+    pub fn has_unread(&self, block: BlockId, pieces: &Range<u32>) -> bool {
+        self.account.totals.may_contain(block)
+            && self.account.lock().blocks.get(&block).is_some_and(|unread| unread.overlaps(pieces))
+    }
+
     /// Returns whether a client may load another whole block in advance. It may not while too many earlier ones went
     /// unread.
     pub fn may_load(&self) -> bool {
@@ -196,6 +202,10 @@ impl UnreadPieces {
     fn bytes_of(&self, pieces: &Range<u32>) -> u64 {
         let byte = |piece: u32| (u64::from(piece) * PIECE_BYTES).min(self.length);
         byte(pieces.end) - byte(pieces.start)
+    }
+
+    fn overlaps(&self, pieces: &Range<u32>) -> bool {
+        self.ranges.iter().any(|(range, _)| range.start < pieces.end && pieces.start < range.end)
     }
 
     /// Removes `pieces`, and returns how many unread bytes they contained.

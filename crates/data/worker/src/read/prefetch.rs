@@ -4,7 +4,7 @@
 //! may reach. Positioned reads are reported to the pattern detector, which predicts the next ones.
 
 use super::{BlockRead, Phase, Reads, piece_of};
-use crate::block_store::pieces_of;
+use crate::block_store::{Lease, pieces_of};
 use crate::error::WorkerError;
 use crate::master_client::resolve::ResolvedFile;
 use crate::under_store::fetch::{FileLayout, ISOLATED_PIECES, MISS_PIECES, RANGE_BYTES, Subscription, Window};
@@ -157,7 +157,11 @@ impl BlockRead {
         if range == self.block_range {
             return;
         }
-        let grant = |wanted_bytes, earned_bytes| reads.store.prefetch_budget().grant(wanted_bytes, earned_bytes);
+        // Otherwise every repetition of a query would lengthen its runs, and fetch the bytes behind its cached columns.
+        let may_prefetch = self.needs_store();
+        let budget = reads.store.prefetch_budget();
+        let grant =
+            |wanted_bytes, earned_bytes| if may_prefetch { budget.grant(wanted_bytes, earned_bytes) } else { 0 };
         let prediction = reads.history.record_read(file.container, &range, layout, grant);
         self.prefetch.min_fetch_pieces = prediction.min_fetch_pieces;
         let is_cached = |range: &Range<u64>| {
@@ -170,6 +174,14 @@ impl BlockRead {
         for range in prediction.ranges {
             reads.fetcher.prefetch_predicted(file, range);
         }
+    }
+
+    /// Returns whether the read misses the cache, or is the first to use a prefetched piece.
+    fn needs_store(&self) -> bool {
+        let pieces = pieces_of(&(self.spec.offset..self.end_offset));
+        let is_cached = |lease: &Arc<Lease>| lease.present_until(pieces.start, pieces.end) >= pieces.end;
+        !self.lease.as_ref().is_some_and(is_cached)
+            || self.reads.store.prefetch_budget().has_unread(self.spec.block, &pieces)
     }
 
     /// Opens a window at a cache miss, unless the read is better served by a single request.
