@@ -1,6 +1,6 @@
 """The library in crates/access/python. Its objects must not be called in a forked child."""
 
-from typing import Any, final
+from typing import Any, Literal, final
 
 @final
 class Session:
@@ -67,8 +67,7 @@ class Route:
     mount_id: int
     has_explicit_freshness: bool
     is_trusted: bool
-    is_endpoint_unknown: bool
-    is_endpoint_different: bool
+    store: Literal["SAME", "UNKNOWN", "DIFFERENT"]
 
 @final
 class Object:

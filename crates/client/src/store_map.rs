@@ -91,6 +91,17 @@ impl Route {
     }
 }
 
+impl StoreMatch {
+    /// Returns the name by which the JAR and the Python package know this value.
+    pub fn name(self) -> &'static str {
+        match self {
+            StoreMatch::Same => "SAME",
+            StoreMatch::Unknown => "UNKNOWN",
+            StoreMatch::Different => "DIFFERENT",
+        }
+    }
+}
+
 impl StoreMap {
     /// Replaces the table by the cluster's namespaces and by `aliases`, which have the form `URI=/path`. Returns a
     /// warning for each malformed alias. Cancel-safe.

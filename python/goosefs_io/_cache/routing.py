@@ -62,7 +62,7 @@ class Router:
         """Returns None if no cluster serves the object now."""
         routes = ((monitor, monitor.route(f"s3://{name}", endpoint)) for monitor in self.prepare(name))
         targets = [Target(monitor, endpoint, name, route) for monitor, route in routes if route]
-        return min(targets, key=lambda target: target.route.is_endpoint_different, default=None)
+        return min(targets, key=lambda target: target.route.store == "DIFFERENT", default=None)
 
     def locate_for_reading(self, name: str, endpoint: str | None) -> Target | None:
         """Like `locate`, and tells the user once per bucket if the object is outside every namespace."""

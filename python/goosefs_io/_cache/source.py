@@ -94,7 +94,7 @@ def open_version(target: Target, version: Version, found: Object | None) -> Cach
         if target.monitor.is_available:
             _report.note("version", f"GooseFS does not have the version of s3://{target.name} that the job's store has")
         return None
-    if target.route.is_endpoint_unknown and found.stored_seconds and found.stored_seconds == version.modified_seconds:
+    if target.route.store == "UNKNOWN" and found.stored_seconds and found.stored_seconds == version.modified_seconds:
         target.monitor.attempt(lambda objects: objects.confirm_store(target.route.mount_id, target.endpoint))
     return CachedObject(target, found)
 

@@ -4,7 +4,7 @@ use crate::acceleration::fail_if_masters_down;
 use crate::error::Result;
 use crate::message::{Request, Response};
 use crate::session::Session;
-use client::store_map::{Route, StoreMatch};
+use client::store_map::Route;
 
 /// Reloads the map. Writes its warnings, and the names of the namespaces.
 pub async fn load(session: &Session, request: &mut Request, response: &mut Response) -> Result<()> {
@@ -48,6 +48,5 @@ fn write_route(response: &mut Response, route: &Route) {
         .number(route.mount_id.cast_signed())
         .number(route.has_explicit_freshness)
         .number(route.is_trusted())
-        .number(route.store == StoreMatch::Unknown)
-        .number(route.store == StoreMatch::Different);
+        .bytes(route.store.name());
 }

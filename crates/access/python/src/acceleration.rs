@@ -7,7 +7,7 @@ use crate::session::Client;
 use crate::writer::Headers;
 use client::files::{Entry, List, Lookup, ObjectKey, Result};
 use client::recheck::{has_known_entries, if_present};
-use client::store_map::{self, StoreMap, StoreMatch};
+use client::store_map::{self, StoreMap};
 use client::{Error, FileStatus, Freshness};
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all, try_join_all};
@@ -61,8 +61,7 @@ struct Route {
     mount_id: u64,
     has_explicit_freshness: bool,
     is_trusted: bool,
-    is_endpoint_unknown: bool,
-    is_endpoint_different: bool,
+    store: &'static str,
 }
 
 /// One version of an object. Each call fills only the optional fields that it has looked up.
@@ -271,8 +270,7 @@ impl From<store_map::Route> for Route {
             mount_id: route.mount_id,
             has_explicit_freshness: route.has_explicit_freshness,
             is_trusted: route.is_trusted(),
-            is_endpoint_unknown: route.store == StoreMatch::Unknown,
-            is_endpoint_different: route.store == StoreMatch::Different,
+            store: route.store.name(),
             path: route.path,
         }
     }

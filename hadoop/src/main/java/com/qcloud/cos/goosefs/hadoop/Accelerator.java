@@ -1,5 +1,6 @@
 package com.qcloud.cos.goosefs.hadoop;
 
+import com.qcloud.cos.goosefs.hadoop.Route.StoreMatch;
 import java.io.IOException;
 import java.io.InterruptedIOException;
 import java.io.OutputStream;
@@ -406,7 +407,7 @@ final class Accelerator {
       }
       Version version = Version.of(status);
       // A length and a time do not identify an object in another store.
-      if (!version.hasEtag() && route.isEndpointDifferent) {
+      if (!version.hasEtag() && route.store == StoreMatch.DIFFERENT) {
         return null;
       }
       // Files without an ETag are in a POSIX file system, where the status needs no read permission.
@@ -423,7 +424,7 @@ final class Accelerator {
     Handle reader = new Handle();
     Request request = session.request("openVersion").add(reader.id).add(lookup.id).add(version.tag).add(version.length);
     long modifiedMs = reader.fill(() -> request.call(settings.timeoutMs)).number();
-    if (route.isEndpointUnknown && modifiedMs / 1000 == status.getModificationTime() / 1000) {
+    if (route.store == StoreMatch.UNKNOWN && modifiedMs / 1000 == status.getModificationTime() / 1000) {
       mounts.confirmStore(route);
     }
     return new CacheSource(session, reader, version, settings.readTimeoutMs, statistics.get());
@@ -504,11 +505,11 @@ final class Accelerator {
   /** At another endpoint, a change through GooseFS might reach another store than the job has named. */
   private boolean isExclusive(Route route) {
     boolean isListed = session.settings().exclusiveNamespaces.contains(route.namespace);
-    if (isListed && route.isEndpointDifferent) {
+    if (isListed && route.store == StoreMatch.DIFFERENT) {
       Log.warnOnce("The namespace " + route.namespace + " is not treated as exclusive, because " + connector.getUri()
           + " has another endpoint. If both are one store, map its URI in " + Settings.PREFIX + "aliases");
     }
-    return isListed && !route.isEndpointDifferent;
+    return isListed && route.store != StoreMatch.DIFFERENT;
   }
 
   private List<Path> exclusiveRootsIn(Path path) throws IOException {

@@ -2,6 +2,9 @@ package com.qcloud.cos.goosefs.hadoop;
 
 /** The place of a connector's path in GooseFS. */
 final class Route {
+  /** How the connector's endpoint compares with the namespace's. Different ones may still name one server. */
+  enum StoreMatch { SAME, UNKNOWN, DIFFERENT }
+
   final String path;
   /** The name of the namespace, or "/" for the root store. */
   final String namespace;
@@ -10,9 +13,7 @@ final class Route {
   final boolean hasExplicitFreshness;
   /** Whether the master may choose the version of a file. Otherwise the connector must supply it. */
   final boolean isTrusted;
-  final boolean isEndpointUnknown;
-  /** Whether the connector has another endpoint than the namespace, and may therefore have another store. */
-  final boolean isEndpointDifferent;
+  final StoreMatch store;
 
   Route(Response response) {
     path = response.text();
@@ -20,7 +21,6 @@ final class Route {
     mountId = response.number();
     hasExplicitFreshness = response.flag();
     isTrusted = response.flag();
-    isEndpointUnknown = response.flag();
-    isEndpointDifferent = response.flag();
+    store = StoreMatch.valueOf(response.text());
   }
 }
