@@ -28,7 +28,7 @@ def operations(proxy):
 def test_an_unknown_object_is_described_fetched_and_cached_in_one_round_trip(cluster, s3, bucket, proxy, size):
     data = random.randbytes(size)
     bucket.put("a/b/key", data, ContentType="text/csv", Metadata={"colour": "red"})
-    response = proxy.in_one_round_trip(["GetObject", "HeadObject"], lambda: s3.get_object(Bucket="data", Key="a/b/key"))
+    response = proxy.in_one_round_trip(["GetObject"], lambda: s3.get_object(Bucket="data", Key="a/b/key"))
     assert response["Body"].read() == data
     assert (response["ContentType"], response["Metadata"]) == ("text/csv", {"colour": "red"})
     proxy.clear()
@@ -46,7 +46,7 @@ def test_a_listed_object_takes_one_request(cluster, s3, bucket, proxy):
 def test_a_new_object_in_a_listed_directory_takes_one_round_trip(cluster, s3, bucket, proxy):
     assert names(cluster, "/data") == []
     bucket.put("key", b"data")
-    assert proxy.in_one_round_trip(["GetObject", "HeadObject", "ListObjects"], lambda: read(s3, "key")) == b"data"
+    assert proxy.in_one_round_trip(["GetObject"], lambda: read(s3, "key")) == b"data"
 
 
 @pytest.mark.parametrize("data", [b"", bytes(LIMIT + 1), b"<Error><Code>NoSuchKey</Code></Error>"], ids=len)
@@ -71,8 +71,9 @@ def test_concurrent_readers_share_one_fetch(s3, bucket, proxy):
 
 
 @pytest.mark.parametrize("earlier", [b"old", b"new"], ids=["other bytes", "same bytes"])
-def test_a_preview_of_an_earlier_write_is_not_served(s3, bucket, proxy, earlier):
+def test_a_preview_of_an_earlier_write_is_not_served(cluster, s3, bucket, proxy, earlier):
     bucket.put("key", b"new", ContentType="text/new")
+    assert names(cluster, "/data") == ["key"]
     headers = {
         "Content-Range": "bytes 0-2/3",
         "Content-Type": "text/old",

@@ -123,7 +123,8 @@ def test_a_part_copy_refuses_a_range_that_was_derived_from_an_older_version(s3, 
     bucket.put("d/k", b"newer")
 
     def copy_in_parts():
-        upload, length = Upload(s3, "copy"), s3.head_object(**AT)["ContentLength"]
+        # Unlike a HEAD, a read of the whole object is served from the cache.
+        upload, length = Upload(s3, "copy"), len(s3.get_object(**AT)["Body"].read())
         part = s3.upload_part_copy(**upload.at, PartNumber=1, CopySource=AT, CopySourceRange=f"bytes=0-{length - 1}")
         upload.parts[1] = part["CopyPartResult"]["ETag"]
         upload.complete()

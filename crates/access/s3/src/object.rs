@@ -5,7 +5,7 @@ use crate::call::Call;
 use crate::checksum::{Checksum, md5_hex};
 use crate::error::{if_present, with_fields};
 use crate::layout::Layout;
-use client::files::{Entry, Files, Lookup};
+use client::files::{Entry, Files, Lookup, Opening};
 use s3s::dto::{ETag, Owner, Timestamp};
 use s3s::{S3Error, S3Result, s3_error};
 use serde::{Deserialize, Serialize};
@@ -14,6 +14,7 @@ use types::{Fingerprint, Right, UnixMs};
 
 /// The end of the year 9999, the last that S3's date formats can express.
 const UNIX_SECONDS_MAX: i64 = 253_402_300_799;
+const WITH_HEADERS: Lookup = Lookup { freshness: None, headers: true, access: None };
 
 /// The result of a write, kept in an extended attribute. Attributes outlive overwrites by other clients, so a receipt
 /// counts only while its ETag is the file's.
@@ -44,25 +45,37 @@ impl Receipt {
 impl Call {
     /// Looks up an object. Incomplete files, symbolic links and directories without a marker are not objects.
     pub async fn find(&self, location: &Location, lookup: Lookup) -> S3Result<Option<Entry>> {
-        find(&self.files, location, lookup).await
+        find(&self.files, location, lookup, None).await
     }
 
     /// Returns an object that the user may read, with its headers. Errors: `NoSuchKey`, `NoSuchBucket`.
     pub async fn object(&self, bucket: &str, key: &str) -> S3Result<Entry> {
-        self.object_with(bucket, key, Lookup { headers: true, ..Lookup::default() }).await
+        self.open(bucket, key, None).await
+    }
+
+    /// Like [`Call::object`], for a request that may be an `opening`.
+    pub async fn open(&self, bucket: &str, key: &str, opening: Option<Opening>) -> S3Result<Entry> {
+        self.object_through(&self.files, bucket, key, WITH_HEADERS, opening).await
     }
 
     /// Like [`Call::object`]. `lookup` sets the freshness, and whether the headers are loaded.
     pub async fn object_with(&self, bucket: &str, key: &str, lookup: Lookup) -> S3Result<Entry> {
-        self.object_through(&self.files, bucket, key, lookup).await
+        self.object_through(&self.files, bucket, key, lookup, None).await
     }
 
-    /// Like [`Call::object`], for a caller that reads the object next.
-    pub async fn object_to_read(&self, bucket: &str, key: &str) -> S3Result<Entry> {
-        self.object_through(&self.files.for_reading(), bucket, key, Lookup { headers: true, ..Lookup::default() }).await
+    /// Like [`Call::open`], for a caller that reads the object from its start next.
+    pub async fn open_to_read(&self, bucket: &str, key: &str, opening: Option<Opening>) -> S3Result<Entry> {
+        self.object_through(&self.files.for_reading(), bucket, key, WITH_HEADERS, opening).await
     }
 
-    async fn object_through(&self, files: &Files, bucket: &str, key: &str, lookup: Lookup) -> S3Result<Entry> {
+    async fn object_through(
+        &self,
+        files: &Files,
+        bucket: &str,
+        key: &str,
+        lookup: Lookup,
+        opening: Option<Opening>,
+    ) -> S3Result<Entry> {
         let table = self.shared.buckets.table(bucket, key).await?;
         if table.leads_to_mount(bucket, key) {
             return Err(no_such_key(bucket, key));
@@ -74,7 +87,7 @@ impl Call {
         }
         let location = self.locate(bucket, key).await?;
         let lookup = Lookup { access: Some(Right::READ), ..lookup };
-        if let Some(entry) = find(files, &location, lookup).await? {
+        if let Some(entry) = find(files, &location, lookup, opening).await? {
             return Ok(entry);
         }
         self.bucket_entry(bucket, &location.root).await?;
@@ -82,8 +95,8 @@ impl Call {
     }
 }
 
-async fn find(files: &Files, location: &Location, lookup: Lookup) -> S3Result<Option<Entry>> {
-    let entry = if_present(files.object(&location.object_key(), lookup).await)?;
+async fn find(files: &Files, location: &Location, lookup: Lookup, opening: Option<Opening>) -> S3Result<Option<Entry>> {
+    let entry = if_present(files.open_object(&location.object_key(), lookup, opening).await)?;
     Ok(entry.filter(|Entry { status, implicit, .. }| match location.is_marker() {
         true => status.folder && !implicit,
         false => !status.folder && status.completed && status.symlink.is_none(),

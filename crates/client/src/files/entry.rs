@@ -91,6 +91,7 @@ impl Files {
             view: wire::lookup_request::View::Entry.into(),
             kms_key_id: String::new(),
             will_read: self.will_read,
+            opening: None,
             wants_grant: self.will_read || options.access == Some(Right::READ),
         }
     }

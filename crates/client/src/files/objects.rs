@@ -5,11 +5,13 @@
 use super::{Entry, FileError, Files, Lookup, Result};
 use crate::MakeDirectory;
 use proto::admin::lookup_request::View;
+use proto::admin::opening::Kind;
 use proto::admin::{
     self as wire, DeleteObjectsRequest, GetTagsRequest, LookupRequest, MakeDirectoryRequest, SetTagsRequest,
 };
 use proto::convert::operation_id;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use types::{GfsPath, Mode};
 
 /// Names an object.
@@ -27,12 +29,46 @@ impl ObjectKey {
     }
 }
 
+/// A request with which an S3 client may begin to read an object. Later requests name no version, so an outdated one
+/// must be found now.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Opening {
+    /// A request for the length and the headers.
+    Status,
+    /// A read of the last bytes, by a client that need not know the length.
+    Suffix,
+    /// A read of a range, which may end beyond the object. It opens the object if it has exactly one of its ends.
+    Range(Range<u64>),
+    /// A request that the known version would make fail. It is checked under every freshness.
+    Refusal,
+}
+
+impl Opening {
+    fn to_wire(&self) -> wire::Opening {
+        let of_kind = |kind: Kind| wire::Opening { kind: kind.into(), start: 0, end: 0 };
+        match self {
+            Opening::Status => of_kind(Kind::Status),
+            Opening::Suffix => of_kind(Kind::Suffix),
+            Opening::Range(range) => wire::Opening { start: range.start, end: range.end, ..of_kind(Kind::Range) },
+            Opening::Refusal => of_kind(Kind::Refusal),
+        }
+    }
+}
+
 impl Files {
     /// Like [`Files::entry_with`]. For the key of a marker, a directory is [implicit](Entry::implicit) unless it has a
     /// marker, and has the marker's headers. The entry need not be of the kind that the key names.
     pub async fn object(&self, key: &ObjectKey, options: Lookup) -> Result<Entry> {
+        self.open_object(key, options, None).await
+    }
+
+    /// Like [`Files::object`]. With the default freshness and [`Lookup::headers`], the master checks the version in the
+    /// under store for an `opening`, unless it has just done so. If the store fails, the known version is returned.
+    pub async fn open_object(&self, key: &ObjectKey, options: Lookup, opening: Option<Opening>) -> Result<Entry> {
+        let opening = opening.as_ref().map(Opening::to_wire);
         let view = if key.is_marker { View::Marker } else { View::Object };
-        let request = LookupRequest { view: view.into(), ..self.lookup_request(&key.path, options) };
+        let request = LookupRequest { view: view.into(), opening, ..self.lookup_request(&key.path, options) };
         self.request_entry("look up", key.path.as_str(), request).await
     }
 

@@ -41,9 +41,11 @@ pub use crate::freshness::{Freshness, SyncTimes};
 pub use list::Listing;
 pub use locks::{LockOutcome, LockedFile};
 pub use master_shared::level::Order;
+pub use native::CommitSession;
 pub use objects::ObjectKey;
 pub use pages::{EntryPage, PageQuery, SummaryStep};
 pub use prepare::MutationKind;
+pub use status::ObjectRead;
 
 use master_driver::Handle;
 use master_shared::Shared;

@@ -8,7 +8,7 @@ mod storage;
 mod tags;
 
 use super::pages::is_object;
-use super::{FileSystem, Freshness};
+use super::{FileSystem, Freshness, ObjectRead};
 use master_shared::error::Error;
 use meta::{NativeOp, ObjectChange, Op, Reject, Status};
 use types::{GfsPath, OperationId, Principal};
@@ -26,7 +26,7 @@ impl FileSystem {
     async fn object(&self, principal: &Principal, key: &ObjectKey, fresh: Freshness) -> Result<Option<Status>, Error> {
         let found = match key.is_marker {
             true => self.status(principal, &key.path, fresh).await,
-            false => self.object_status(principal, &key.path, fresh).await,
+            false => self.object_status(principal, &key.path, fresh, ObjectRead::default()).await,
         };
         let is_named = |Status { spot, .. }: &Status| match spot.inode.is_directory() {
             true => key.is_marker,

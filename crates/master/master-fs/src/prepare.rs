@@ -1,7 +1,7 @@
 //! Loads a path from the under store before a mutation, and keeps it from expiring until the mutation is applied.
 
 use super::{FileSystem, Freshness, MAX_LOOKUP_ATTEMPTS, check_changeable, store_keys};
-use crate::freshness::{Absence, Demand};
+use crate::freshness::{Absence, Demand, Search};
 use master_shared::error::Error;
 use master_shared::expiry_guards::ExpiryGuard;
 use meta::{BeginGeneration, Caller, Condition, CreateDirectory, CreateFile, Reject, Resolved, RightsOp};
@@ -214,6 +214,9 @@ impl FileSystem {
                 absence = Absence::Verified;
             }
         }
+        if absence == Absence::Presumed && pending.is_none() && self.lacks_ancestor(resolved, demand).await? {
+            return Ok(());
+        }
         let load_name = self.find_missing(path, resolved, demand, absence);
         futures::try_join!(load_name, self.load_ancestors(path, demand, absence))?;
         // Loading the name would have removed its record.
@@ -223,6 +226,21 @@ impl FileSystem {
             self.handle.submit(&Principal::system(), None, RightsOp::ConfirmAbsent(lookup).into()).await?;
         }
         Ok(())
+    }
+
+    /// Returns whether a path has an unknown ancestor, and the store has neither a file of its name nor a key below it.
+    async fn lacks_ancestor(&self, resolved: &Resolved, demand: Demand) -> Result<bool, Error> {
+        if resolved.missing.len() < 2 {
+            return Ok(false);
+        }
+        let mut topmost = resolved.clone();
+        topmost.missing.truncate(1);
+        let path = topmost.last().path.child(&topmost.missing[0]);
+        // A listing of the neighbours saves no request unless it also answers for the names that it lacks.
+        let demand = Demand { may_list_neighbours: self.bound(&resolved.mount, demand).trusts_absence, ..demand };
+        self.find_missing_by(Search::NewDirectory, &path, &topmost, demand, Absence::Presumed).await?;
+        let found = self.handle.read(|read| meta::status(read, &Caller::system(), &path)).await?;
+        Ok(matches!(found, Err(Reject::NotFound(_))))
     }
 
     /// Loads the missing ancestors of `path` from the top down, until one is missing in the store too. A name that the

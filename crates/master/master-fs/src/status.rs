@@ -1,11 +1,19 @@
 //! Looks up a path or an inode, and loads its metadata from the under store when the requested freshness requires it.
 
 use super::{FileSystem, MAX_LOOKUP_ATTEMPTS, store_keys};
-use crate::freshness::{Absence, Bound, Demand, Freshness};
+use crate::freshness::{Absence, Bound, Demand, Freshness, Opening, PreviewAnswer, Search};
 use crate::waits::Wait;
 use master_shared::error::Error;
 use meta::{Caller, Reject, Status};
 use types::{FileId, Fingerprint, GfsPath, InodeId, Principal, Right};
+
+/// The S3 request that a lookup serves.
+#[derive(Clone, Copy, Default)]
+pub struct ObjectRead<'a> {
+    pub opening: Option<Opening>,
+    /// The response to the preview that runs beside the lookup.
+    pub preview: Option<&'a PreviewAnswer>,
+}
 
 impl FileSystem {
     /// Returns the status of a path with the requested freshness.
@@ -14,9 +22,19 @@ impl FileSystem {
     }
 
     pub async fn status_for(&self, principal: &Principal, path: &GfsPath, demand: Demand) -> Result<Status, Error> {
+        self.status_to_read(principal, path, demand, ObjectRead::default()).await
+    }
+
+    pub(crate) async fn status_to_read(
+        &self,
+        principal: &Principal,
+        path: &GfsPath,
+        demand: Demand,
+        object: ObjectRead<'_>,
+    ) -> Result<Status, Error> {
         for _ in 0..MAX_LOOKUP_ATTEMPTS {
             let expiry_count = self.shared().expiry_guards.expiry_count();
-            match self.status_once(&self.caller(principal), path, demand).await {
+            match self.status_once(&self.caller(principal), path, demand, object).await {
                 Err(Error::Rejected(Reject::NotFound(_)))
                     if self.shared().expiry_guards.expiry_count() != expiry_count => {}
                 other => return other,
@@ -26,7 +44,13 @@ impl FileSystem {
         Err(Error::Rejected(Reject::Busy(message)))
     }
 
-    async fn status_once(&self, caller: &Caller, path: &GfsPath, demand: Demand) -> Result<Status, Error> {
+    async fn status_once(
+        &self,
+        caller: &Caller,
+        path: &GfsPath,
+        demand: Demand,
+        object: ObjectRead<'_>,
+    ) -> Result<Status, Error> {
         let read = async || self.handle.read(|read| meta::status(read, caller, path)).await;
         let mut current = read().await?;
         if demand.fresh == Freshness::Never {
@@ -50,7 +74,7 @@ impl FileSystem {
         }
         let has_rechecked = match &current {
             Ok(status) if may_still_grow(status) => self.recheck(status, Bound::since(demand.began)).await?,
-            Ok(status) => self.recheck(status, self.entry_bound(status, demand)).await?,
+            Ok(status) => self.recheck(status, self.opening_bound(status, demand, object.opening)).await?,
             Err(Reject::ParentIsFile(file)) => self.recheck_path(file, demand).await?,
             Err(_) => false,
         };
@@ -72,7 +96,9 @@ impl FileSystem {
             // A recheck may have removed an entry that another kind of object has replaced.
             let absence = if is_strict || has_rechecked { Absence::Verified } else { Absence::ByPolicy };
             let started = self.shared().clock.monotonic();
-            self.find_missing(path, &resolved, demand, absence).await?;
+            // A preview that was sent beside a recheck may be older than its result.
+            let search = object.preview.filter(|_| !has_rechecked).map_or(Search::Lookup, Search::Preview);
+            self.find_missing_by(search, path, &resolved, demand, absence).await?;
             if is_strict {
                 // Another call may have loaded the path, with a request that is older than this call.
                 Box::pin(self.recheck_path(path, demand)).await?;

@@ -9,8 +9,8 @@ use crate::grants::Grants;
 use futures::FutureExt;
 use master_background::jobs::Jobs;
 use master_driver::LONG_CALL;
-use master_fs::freshness::{PreviewRequest, Previewed, Stability};
-use master_fs::{EntryPage, FileSystem, Freshness, Order, PageQuery, SummaryStep};
+use master_fs::freshness::{Opening, PreviewAnswer, PreviewRequest, Previewed, Stability};
+use master_fs::{EntryPage, FileSystem, Freshness, ObjectRead, Order, PageQuery, SummaryStep};
 use master_shared::error::Error;
 use meta::{
     CreateDirectory, Creation, Done, NativeOp, NewTime, Op, Reject, Remove, Rename, SetAcl, SetAttribute, SetXattr,
@@ -22,7 +22,7 @@ use proto::admin::{
     ListEntriesRequest, ListEntriesResponse, LookupInodeRequest, LookupRequest, MakeDirectoryRequest,
     MakeSymlinkRequest, RemoveEntryRequest, RemovePlaceholderRequest, RenameEntryRequest, StagingDirectoryRequest,
     StagingDirectoryResponse, SummarizeRequest, SummarizeResponse, change_xattr_request, file_system_server,
-    list_entries_request, lookup_request::View,
+    list_entries_request, lookup_request::View, opening,
 };
 use proto::convert::{self, operation_id::from_admin};
 use proto::grpc::file::FileSystemMasterCommonPOptions;
@@ -112,6 +112,7 @@ impl file_system_server::FileSystem for Files {
 
     async fn make_directory(&self, request: Request<MakeDirectoryRequest>) -> RpcResult<EntryResponse> {
         let (principal, request) = (require_principal(&request)?, request.into_inner());
+        let mut has_remembered_rights = false;
         let created = async {
             let (path, mode) = (path(Some(&request.path))?, convert::mode::from_number(request.mode.into())?);
             let MakeDirectoryRequest { recursive, allow_exists, .. } = request;
@@ -130,6 +131,8 @@ impl file_system_server::FileSystem for Files {
                 ))
                 .await;
             }
+            let unmasked_mode = creation.unmasked_mode.unwrap_or(mode);
+            has_remembered_rights = self.fs.restores_directory(&principal, &path, unmasked_mode).await?;
             if let Done::Inode(inode) =
                 self.fs.submit_new(&principal, operation, &path, self.fs.directory_creation(op, creation)).await?
             {
@@ -137,7 +140,11 @@ impl file_system_server::FileSystem for Files {
             }
             self.fs.status(&principal, &path, Freshness::Once).await
         };
-        entry_response(self.fs.shared(), created.await)
+        let mut response = entry_response(self.fs.shared(), created.await)?;
+        if let Some(entry) = &mut response.get_mut().entry {
+            entry.has_remembered_rights = has_remembered_rights;
+        }
+        Ok(response)
     }
 
     async fn make_symlink(&self, request: Request<MakeSymlinkRequest>) -> RpcResult<EntryResponse> {
@@ -258,15 +265,19 @@ impl Files {
         let access = access.ok_or_else(|| Error::Invalid(format!("{bits} is not a set of rwx bits; pass 0 to 7")))?;
         let view = if self.fs.shared().has_objects() { request.view() } else { View::Entry };
         let grant_time = request.wants_grant.then(|| self.grants.now_ms());
+        let opening = request.opening.filter(|_| request.headers).map(parse_opening);
         // The second iteration handles an object that changed before its headers were read.
         for fresh in [freshness(request.freshness)?, Freshness::Always] {
+            let answer = (request.will_read && view == View::Object).then(PreviewAnswer::default);
+            let answer = answer.as_ref();
+            let object = ObjectRead { opening, preview: answer };
             let lookup = match view {
-                View::Object => self.fs.object_status(principal, &path, fresh).boxed(),
+                View::Object => self.fs.object_status(principal, &path, fresh, object).boxed(),
                 View::Entry | View::Marker => self.fs.status(principal, &path, fresh).boxed(),
             };
             let wants_headers = request.headers && view != View::Marker;
             let wants_content = request.will_read && view != View::Marker;
-            let preview = PreviewRequest { principal, path: &path, fresh, wants_headers, wants_content };
+            let preview = PreviewRequest { principal, path: &path, fresh, wants_headers, wants_content, answer };
             let Previewed { status, mut headers } = self.fs.with_preview(preview, lookup).await?;
             self.fs.check_entry(&self.fs.caller(principal), access, &status)?;
             self.fs.shared().access_tracker.record(status.spot.inode.container);
@@ -375,6 +386,15 @@ fn freshness(requested: Option<wire::Freshness>) -> Result<Freshness, Error> {
     let Some(wire::Freshness { load, sync_interval_ms }) = requested else { return Ok(Freshness::Once) };
     let common = FileSystemMasterCommonPOptions { sync_interval_ms: Some(sync_interval_ms), operation_id: None };
     super::file_system::freshness(Some(load), Some(&common))
+}
+
+fn parse_opening(requested: wire::Opening) -> Opening {
+    match requested.kind() {
+        opening::Kind::Status => Opening::Status,
+        opening::Kind::Suffix => Opening::Suffix,
+        opening::Kind::Range => Opening::Range { start: requested.start, end: requested.end },
+        opening::Kind::Refusal => Opening::Refusal,
+    }
 }
 
 fn page_query(request: &ListEntriesRequest) -> Result<PageQuery<'_>, Error> {

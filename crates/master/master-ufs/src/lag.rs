@@ -19,10 +19,19 @@ enum ListingCheck {
 impl Stores {
     /// Like [`UnderStore::stat`], but corrects the result for a directory, which is based on a listing.
     pub async fn stat(&self, mount: MountId, key: &Key) -> Result<Option<ObjectInfo>, TaskError> {
+        self.stat_as(mount, key, false).await
+    }
+
+    /// Like [`Stores::stat`], with the requests of [`UnderStore::stat_unlisted`] even if no listing has lacked the name.
+    pub async fn stat_unlisted(&self, mount: MountId, key: &Key) -> Result<Option<ObjectInfo>, TaskError> {
+        self.stat_as(mount, key, true).await
+    }
+
+    async fn stat_as(&self, mount: MountId, key: &Key, expects_absence: bool) -> Result<Option<ObjectInfo>, TaskError> {
         let renames = self.renames.with_target(mount, key.as_str());
         let store = self.get(mount)?;
         let (inode, is_unlisted) = self.namespace_state(mount, key);
-        let found = if is_unlisted { store.stat_unlisted(key).await } else { store.stat(key).await };
+        let found = if is_unlisted || expects_absence { store.stat_unlisted(key).await } else { store.stat(key).await };
         let found = found.map_err(store_error).inspect_err(|error| self.record_failure(mount, error.kind))?;
         renames.iter().for_each(|rename| rename.record_target(found.is_none()));
         if !store.capabilities().lagging_listings {

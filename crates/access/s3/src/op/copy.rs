@@ -38,7 +38,7 @@ pub(super) async fn copy_object(call: &Call, input: dto::CopyObjectInput) -> S3R
     let target = call.locate_target(&input.bucket, &input.key).await?;
     let condition = conditions::for_write(call, &target).await?;
     let copy = ObjectCopy { call, target, condition, new: Attributes::of_request(call)?, new_headers, new_tags };
-    let source = CopySource::of_request(call)?;
+    let source = CopySource::of_request(call).await?;
     let entry = copy.run(&source).await?;
     forget_read(call, &source).await;
     let (e_tag, last_modified) = validators(&entry);
@@ -154,7 +154,7 @@ pub(super) async fn upload_part_copy(
     call: &Call,
     input: dto::UploadPartCopyInput,
 ) -> S3Result<dto::UploadPartCopyOutput> {
-    let source = CopySource::of_request(call)?;
+    let source = CopySource::of_request(call).await?;
     let part = copy_part(call, &source, &input).await?;
     forget_read(call, &source).await;
     let (e_tag, last_modified) = validators(&part);

@@ -1,6 +1,7 @@
 //! GetObject and HeadObject.
 
 mod early_read;
+mod opening;
 
 use crate::attributes::{Attributes, CONTENT_HEADERS};
 use crate::call::{Call, parameters};
@@ -9,7 +10,7 @@ use crate::layout::Layout;
 use crate::object::{self, Receipt};
 use crate::{conditions, error, storage};
 use client::Freshness;
-use client::files::{Entry, Lookup};
+use client::files::{Entry, Lookup, Opening};
 use futures::TryStreamExt;
 use http::{HeaderValue, StatusCode};
 use http_body_util::StreamBody;
@@ -28,13 +29,18 @@ pub(super) async fn get_object(call: &Call, input: dto::GetObjectInput) -> S3Res
     let is_revalidation = call.header("if-none-match").is_some() || call.header("if-modified-since").is_some();
     let reads_start = !is_revalidation && call.header("range").is_none_or(|range| range.starts_with("bytes=0-"));
     for _ in 0..OPEN_ATTEMPTS {
-        let (entry, early) = if reads_start {
-            (call.object_to_read(&input.bucket, &input.key).await?, None)
+        let opening = opening::of_range(call, input.range);
+        let (mut entry, early) = if reads_start {
+            (call.open_to_read(&input.bucket, &input.key, opening).await?, None)
         } else if is_revalidation || !PrefetchKind::EarlyRead.is_enabled() {
-            (call.object(&input.bucket, &input.key).await?, None)
+            (call.open(&input.bucket, &input.key, opening).await?, None)
         } else {
-            early_read::look_up(call, &input).await?
+            early_read::look_up(call, &input, opening).await?
         };
+        let refusal = opening::of_refusal(call, &entry, input.range, input.part_number);
+        if let Some(opening) = refusal.or_else(|| opening::of_part(call, &entry, input.part_number)) {
+            entry = Box::pin(call.open(&input.bucket, &input.key, Some(opening))).await?;
+        }
         let selection = Selection::new(call, &entry, input.range, input.part_number)?;
         let content = match early.and_then(|early| early.into_content_of(&entry, &selection.range)) {
             Some(content) => Some(content),
@@ -50,7 +56,7 @@ pub(super) async fn get_object(call: &Call, input: dto::GetObjectInput) -> S3Res
 }
 
 pub(super) async fn head_object(call: &Call, input: dto::HeadObjectInput) -> S3Result<dto::HeadObjectOutput> {
-    let mut entry = call.object(&input.bucket, &input.key).await?;
+    let mut entry = status(call, &input.bucket, &input.key, input.range, input.part_number).await?;
     // Clients poll for the end of a restore, which changes neither the ETag nor the listing.
     if storage::is_archived(&entry) {
         let lookup = Lookup { freshness: Some(Freshness::CURRENT), headers: true, access: None };
@@ -58,6 +64,21 @@ pub(super) async fn head_object(call: &Call, input: dto::HeadObjectInput) -> S3R
     }
     Selection::new(call, &entry, input.range, input.part_number)?.set_headers(call, &entry);
     Ok(dto::HeadObjectOutput::default())
+}
+
+/// Looks up an object for a request that returns no content.
+pub(super) async fn status(
+    call: &Call,
+    bucket: &str,
+    key: &str,
+    range: Option<dto::Range>,
+    part: Option<i32>,
+) -> S3Result<Entry> {
+    let entry = call.open(bucket, key, Some(Opening::Status)).await?;
+    match opening::of_refusal(call, &entry, range, part) {
+        Some(refusal) => Box::pin(call.open(bucket, key, Some(refusal))).await,
+        None => Ok(entry),
+    }
 }
 
 /// The bytes and header overrides that a request selects.

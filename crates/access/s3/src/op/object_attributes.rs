@@ -23,7 +23,7 @@ pub(super) async fn get_object_attributes(
     if input.max_parts.into_iter().chain(input.part_number_marker).any(i32::is_negative) {
         return Err(s3_error!(InvalidArgument, "x-amz-max-parts and x-amz-part-number-marker cannot be negative"));
     }
-    let entry = call.object(&input.bucket, &input.key).await?;
+    let entry = super::get::status(call, &input.bucket, &input.key, None, None).await?;
     if !conditions::is_modified(call, conditions::READ, &entry)? {
         return Err(s3_error!(NotModified));
     }

@@ -1,24 +1,45 @@
-//! Describes an object of unknown length and version, and fetches it if it is small, with one request.
+//! Describes an object of unknown length and version, and fetches its start, with one request.
 
 use super::headers::from_response;
 use super::network::buffer;
-use super::{Bucket, ObjectStore, info, read};
+use super::{Bucket, ObjectStore, checksum, info, read};
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
-use crate::store::ObjectInfo;
+use crate::range_checksums::ObjectChecksum;
+use crate::store::{ObjectInfo, UnderStore};
 use crate::version::ObjectVersion;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::HeaderMap;
 use std::collections::BTreeMap;
+use types::Fingerprint;
 
 /// One response about one version of an object.
 pub struct Preview {
     pub info: ObjectInfo,
     /// The result of [`crate::UnderStore::headers`], unless the object has tags.
     pub headers: Option<BTreeMap<String, String>>,
-    /// The whole object, verified like any other read.
+    /// The start of the object. If that is all of it, it is verified like any other read.
     pub content: Option<Bytes>,
+}
+
+impl Preview {
+    /// Returns whether a whole object that was joined from a preview and a read of the rest has the checksum that a
+    /// single read would verify. `reported` comes from the second response.
+    pub async fn is_intact(
+        store: &dyn UnderStore,
+        object: &Bytes,
+        version: &Fingerprint,
+        reported: Option<ObjectChecksum>,
+    ) -> bool {
+        match (reported, version) {
+            (Some(reported), _) => crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Xz, object) == reported.crc64,
+            (None, Fingerprint::Etag(tag)) if !store.splits_whole_read(version) => {
+                checksum::md5(object.clone()).await.eq_ignore_ascii_case(tag)
+            }
+            (None, _) => true,
+        }
+    }
 }
 
 impl ObjectStore {
@@ -50,8 +71,7 @@ impl Bucket {
         if headers.contains_key(self.provider.header("storage-class")) {
             self.record_class(&version, &headers);
         }
-        let content = (body.len() as u64 == length).then_some(body);
-        Ok(Preview { content, ..self.preview_of(key, &version, &headers) })
+        Ok(Preview { content: Some(body), ..self.preview_of(key, &version, &headers) })
     }
 
     fn preview_of(&self, key: &Key, version: &ObjectVersion, headers: &HeaderMap) -> Preview {

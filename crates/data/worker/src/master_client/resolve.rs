@@ -91,6 +91,8 @@ pub struct ResolvedFile {
 pub struct DraftUpload {
     pub condition: Condition,
     pub headers: BTreeMap<String, String>,
+    /// The draft changes a part of the file, so its object keeps the encryption and storage class.
+    pub is_edit: bool,
     /// Set for an append to a persisted generation, whose version is in `condition`.
     pub base: Option<AppendBase>,
     /// The version and the length of the object, once its upload has been reported.
@@ -119,7 +121,7 @@ impl ResolvedFile {
                 upload.base.map(|base| AppendBase { container: ContainerId(base.container), length: base.length });
             let uploaded = upload.uploaded.map(|object| parse(&object.fingerprint).map(|it| (it, object.length)));
             let (headers, uploaded) = (upload.headers.into_iter().collect(), uploaded.transpose()?);
-            Ok::<_, WorkerError>(Box::new(DraftUpload { condition, headers, base, uploaded }))
+            Ok::<_, WorkerError>(Box::new(DraftUpload { condition, headers, is_edit: upload.is_edit, base, uploaded }))
         });
         let write_type = WriteType::from_number(response.write_type)
             .ok_or_else(|| invalid(format!("write type {}", response.write_type)))?;
@@ -195,10 +197,16 @@ pub struct Resolver {
     successors: Mutex<Recent<ContainerId, Arc<ResolvedFile>>>,
     /// The other holders of blocks, and when that knowledge expires.
     holders: Mutex<Recent<BlockId, (Monotonic, Vec<String>)>>,
-    /// The content of small files that the master has fetched.
-    previews: Mutex<Recent<ContainerId, Bytes>>,
+    previews: Mutex<Recent<ContainerId, HeldPreview>>,
     group_hasher: RandomState,
     groups: Arc<rpc::Groups>,
+}
+
+/// The start of a file, which the master has fetched.
+#[derive(Clone)]
+pub struct HeldPreview {
+    pub content: Bytes,
+    pub file_length: u64,
 }
 
 impl Resolver {
@@ -373,11 +381,11 @@ impl Resolver {
         holders
     }
 
-    /// Removes the content that the master sent with a file's metadata, and returns a byte range of it.
-    pub fn take_preview(&self, container: ContainerId, range: &Range<u64>) -> Option<Bytes> {
-        let content = self.previews.lock().remove(&container)?;
-        let range = usize::try_from(range.start).ok()?..usize::try_from(range.end).ok()?;
-        content.get(range).map(|part| content.slice_ref(part))
+    /// Removes the content that the master sent with a file's metadata, if it includes the byte at `offset`.
+    pub fn take_preview(&self, container: ContainerId, offset: u64) -> Option<HeldPreview> {
+        let mut previews = self.previews.lock();
+        previews.get(&container).filter(|preview| offset < preview.content.len() as u64)?;
+        previews.remove(&container)
     }
 
     /// Makes the next read renew a container's metadata. Its cached blocks stay readable without a master.
@@ -440,7 +448,9 @@ impl Resolver {
         if !response.preview.is_empty() {
             // A slice would keep the response of a whole batch in memory.
             let content = Bytes::copy_from_slice(&response.preview);
-            self.previews.lock().insert(ContainerId(response.container), content);
+            self.previews
+                .lock()
+                .insert(ContainerId(response.container), HeldPreview { content, file_length: response.length });
         }
         let lifetime = Duration::from_millis(u64::from(response.right_valid_ms));
         let file = Arc::new(ResolvedFile::from_wire(response)?);

@@ -46,10 +46,12 @@ pub struct Bound {
     pub renew_before: Option<Monotonic>,
     /// A name is missing if a listing within the bound lacks it.
     pub trusts_absence: bool,
+    /// The bound is too tight for a listing to pay, so a due entry is looked up by itself.
+    pub needs_lookup: bool,
 }
 
 impl Bound {
-    pub const ANY_AGE: Bound = Bound { since: None, renew_before: None, trusts_absence: false };
+    pub const ANY_AGE: Bound = Bound { since: None, renew_before: None, trusts_absence: false, needs_lookup: false };
 
     pub fn since(since: Monotonic) -> Bound {
         Bound { since: Some(since), ..Bound::ANY_AGE }
@@ -63,7 +65,7 @@ impl Bound {
         self.renew_before.is_some()
     }
 
-    fn not_before(self, due: Option<Monotonic>) -> Bound {
+    pub(super) fn not_before(self, due: Option<Monotonic>) -> Bound {
         Bound { since: self.since.max(due), renew_before: self.renew_before.and(self.renew_before.max(due)), ..self }
     }
 
@@ -84,6 +86,7 @@ impl Demand {
                 since: Some(before(age)),
                 renew_before: Some(before(age - age / RENEWAL_DIVISOR)),
                 trusts_absence: policy != FreshnessPolicy::Unset,
+                needs_lookup: false,
             },
         }
     }

@@ -4,8 +4,10 @@ use super::bound::{Bound, Demand};
 use super::compare::PAGE_KEYS;
 use super::cover::ListPlan;
 use super::load::is_loaded;
+use super::preview::{Answer, PreviewAnswer};
 use super::ranges::Listed;
 use super::recheck::ignore_refusal;
+use super::reconcile::Prior;
 use super::renew::Renewal;
 use super::request_locks::RequestKey;
 use crate::{FileSystem, POLL_INTERVAL};
@@ -30,10 +32,32 @@ pub enum Absence {
     Presumed,
 }
 
+/// The way in which the store is asked for a missing name.
+#[derive(Clone, Copy)]
+pub(crate) enum Search<'a> {
+    Lookup,
+    /// The name is a directory that a mutation is about to create.
+    NewDirectory,
+    /// The caller wants only an object. The response to its preview replaces the lookup, if it is conclusive.
+    Preview(&'a PreviewAnswer),
+}
+
 impl FileSystem {
     /// Loads a path that the namespace lacks, if the store has it. `resolved` is the known part of the path.
     pub fn find_missing<'a>(
         &'a self,
+        path: &'a GfsPath,
+        resolved: &'a Resolved,
+        demand: Demand,
+        absence: Absence,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        self.find_missing_by(Search::Lookup, path, resolved, demand, absence)
+    }
+
+    /// Like [`FileSystem::find_missing`], with a choice of the requests.
+    pub(crate) fn find_missing_by<'a>(
+        &'a self,
+        search: Search<'a>,
         path: &'a GfsPath,
         resolved: &'a Resolved,
         demand: Demand,
@@ -55,15 +79,29 @@ impl FileSystem {
             if is_known_missing() || (loads_ranges && self.find_by_page(resolved, demand, absence).await?) {
                 return Ok(());
             }
+            // This wait precedes the permit, because it may depend on another caller's lookup.
+            let answer = match search {
+                Search::Preview(preview) if self.shared().config.negative_cache.is_zero() => preview.wait().await,
+                Search::Preview(_) | Search::Lookup | Search::NewDirectory => None,
+            };
+            // The name may still be a directory, so its absence is not recorded.
+            if let Some(Answer::NoSuchKey) = answer {
+                return Ok(());
+            }
             let _permit =
                 self.with_request_timeout(self.checks.request_locks.acquire(RequestKey::Lookup(path.clone()))).await?;
             if is_known_missing() || self.is_known(path).await? {
                 return Ok(());
             }
-            let requested_at = self.checks.now(self.shared());
+            let mut requested_at = self.checks.now(self.shared());
+            let mut prior = if let Search::NewDirectory = search { Prior::Unlisted } else { Prior::None };
+            if let Some(Answer::Found { info, seen, sent_at }) = answer {
+                requested_at = *sent_at;
+                prior = Prior::Found { info, seen: *seen };
+            }
             if loads_ranges {
                 self.with_request_timeout(self.wait_for_ancestors(path)).await??;
-                self.look_up(&resolved.mount, path, requested_at).await?;
+                self.look_up(&resolved.mount, path, requested_at, prior).await?;
             } else {
                 self.find_in_core(path, resolved).await?;
             }
@@ -91,15 +129,19 @@ impl FileSystem {
 
     /// Waits while a directory above `path` is being moved or changed in the store, which leaves its content unknown.
     async fn wait_for_ancestors(&self, path: &GfsPath) -> Result<(), Error> {
+        while self.has_unsettled_ancestor(path).await? {
+            self.handle.pause(POLL_INTERVAL).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn has_unsettled_ancestor(&self, path: &GfsPath) -> Result<bool, Error> {
         let is_unsettled = |read: &dyn meta::Read| {
             let inodes: Vec<_> = self.shared().intents(read)?.iter().filter_map(Intent::unsettled_inode).collect();
             let is_affected = |known: Resolved| known.spots.iter().any(|it| inodes.contains(&it.inode.id));
             Ok(!inodes.is_empty() && meta::resolve(read, &Caller::system(), path)?.is_ok_and(is_affected))
         };
-        while self.handle.read(is_unsettled).await? {
-            self.handle.pause(POLL_INTERVAL).await?;
-        }
-        Ok(())
+        self.handle.read(is_unsettled).await
     }
 
     /// Returns whether a listing of the deepest known directory has made a lookup unnecessary.

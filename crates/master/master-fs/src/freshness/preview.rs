@@ -1,9 +1,13 @@
 //! Requests an object's headers and content together with its lookup. See `design/prefetching.md`.
 //!
-//! Only the lookup decides which version the file has. A preview that fails or shows another version is discarded.
+//! Only the lookup decides which version the file has. A preview that fails or shows another version is discarded. The
+//! lookup of an unknown object sends no request of its own if the preview's response is conclusive.
 
+mod answer;
 mod table;
 
+pub(super) use answer::Answer;
+pub use answer::PreviewAnswer;
 pub use table::Previews;
 
 use super::bound::Freshness;
@@ -19,9 +23,9 @@ use tokio::time::timeout;
 use types::{GfsPath, Principal, RateKind, Right, UnixMs};
 use ufs::{Key, PrefetchKind, Preview};
 
-/// The largest object that a preview fetches.
+/// The most that a preview fetches of an object.
 const CONTENT_BYTES_MAX: u64 = 128 << 10;
-/// How long a finished lookup waits for its preview.
+/// How long a lookup waits for its preview.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// A lookup, and the parts of the object that its caller needs next.
@@ -32,6 +36,16 @@ pub struct PreviewRequest<'a> {
     pub fresh: Freshness,
     pub wants_headers: bool,
     pub wants_content: bool,
+    /// Receives the response, for a lookup that waits for it.
+    pub answer: Option<&'a PreviewAnswer>,
+}
+
+impl PreviewRequest<'_> {
+    fn give_answer(self, answer: Option<Answer>) {
+        if let Some(receiver) = self.answer {
+            receiver.set(answer);
+        }
+    }
 }
 
 pub struct Previewed {
@@ -56,6 +70,7 @@ impl FileSystem {
     ) -> Result<Previewed, Error> {
         let is_wanted = request.wants_headers || request.wants_content;
         if request.fresh == Freshness::Never || !is_wanted || !PrefetchKind::Preview.is_enabled() {
+            request.give_answer(None);
             return Ok(Previewed { status: lookup.await?, headers: None });
         }
         // A lookup that needs no store request ends in its first poll.
@@ -79,7 +94,12 @@ impl FileSystem {
     ) -> BoxFuture<'a, Result<Previewed, Error>> {
         Box::pin(async move {
             let (status, outcome) = match future::select(self.send_preview(request), lookup).await {
-                Either::Left((outcome, lookup)) => (lookup.await, outcome),
+                Either::Left((outcome, lookup)) => {
+                    request.give_answer(None);
+                    (lookup.await, outcome)
+                }
+                // The lookup has already waited for the preview in vain.
+                Either::Right((status, _)) if request.answer.is_some_and(PreviewAnswer::is_set) => (status, None),
                 // Even a useless preview is awaited, because cancelling it would close its connection.
                 Either::Right((status, preview)) => (status, timeout(WAIT_MAX, preview).await.ok().flatten()),
             };
@@ -115,7 +135,15 @@ impl FileSystem {
             let bucket = store.as_object_store()?;
             let _slot = self.checks.previews.admit()?;
             let bytes_max = if request.wants_content { CONTENT_BYTES_MAX } else { 0 };
+            let may_answer = request.answer.is_some()
+                && !resolved.missing.is_empty()
+                && !self.has_unsettled_ancestor(path).await.ok()?;
+            let seen = self.shared().applied();
+            let sent_at = self.checks.now(self.shared());
             let preview = bucket.preview(&key, bytes_max).await;
+            if may_answer {
+                request.give_answer(Answer::of(&preview, seen, sent_at));
+            }
             let preview = preview.inspect_err(|error| tracing::debug!(%path, %error, "preview failed")).ok()?;
             Some(Outcome::Received(Box::new(preview), permit))
         })
@@ -150,7 +178,7 @@ impl FileSystem {
         if file.fingerprint.is_none() || file.fingerprint != info.fingerprint || file.length != info.length {
             return None;
         }
-        if let Some(content) = content {
+        if let Some(content) = content.filter(|content| !content.is_empty()) {
             self.checks.previews.hold(inode.container, content.to_vec(), self.shared().clock.monotonic());
         }
         // A rewrite of the same bytes keeps the ETag but may change the headers. A response has only whole seconds.

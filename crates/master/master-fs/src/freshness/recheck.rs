@@ -7,7 +7,7 @@ use super::due::Evidence;
 use super::load::is_loaded;
 use super::price::{Page, SERVED_BEFORE_NEXT_PAGE, Served, TreePage};
 use super::ranges::just_before;
-use super::reconcile::Reconciler;
+use super::reconcile::{Prior, Reconciler};
 use super::renew::Renewal;
 use super::request_locks::RequestKey;
 use super::tree::TreeRecheck;
@@ -30,10 +30,18 @@ impl FileSystem {
     /// Compares a known inode with the store unless that was done within the bound. Returns whether it may have
     /// changed.
     pub async fn recheck(&self, status: &Status, bound: Bound) -> Result<bool, Error> {
-        if bound.since.is_none() || !is_backed_by_store(&status.spot) || self.is_fresh(&status.spot, bound) {
+        if bound.since.is_none() || !self.follows_store(&status.spot)? || self.is_fresh(&status.spot, bound) {
             return Ok(false);
         }
         self.recheck_stale(status, bound).await.map(|()| true)
+    }
+
+    /// Returns whether a change in the store can replace an inode.
+    fn follows_store(&self, resolved: &ResolvedInode) -> Result<bool, Error> {
+        match resolved.inode.claimant() {
+            Some(_) => self.shared().read_any(|read| meta::is_abandoned_placeholder(read, &resolved.inode)),
+            None => Ok(is_backed_by_store(resolved)),
+        }
     }
 
     /// Returns whether an inode was checked within the bound. If that check is about to expire, queues its renewal.
@@ -94,7 +102,7 @@ impl FileSystem {
                 let is_shared = bound.tolerates_failure()
                     || bound.since.is_some_and(|since| since + SHARED_AGE_MIN <= self.shared().clock.monotonic());
                 let _permit = self.with_request_timeout(self.checks.request_locks.acquire(key)).await?;
-                if is_shared && self.loads_ranges() && !self.is_fresh(&status.spot, exact) {
+                if is_shared && !bound.needs_lookup && self.loads_ranges() && !self.is_fresh(&status.spot, exact) {
                     self.recheck_with_others(status, exact).await?;
                 }
                 if self.is_fresh(&status.spot, exact) { Ok(()) } else { self.look_up_known(status).await }
@@ -174,7 +182,7 @@ impl FileSystem {
             self.checks.bets.lock().record_sent_lookup(resolved.mount);
             self.look_up_directory(status, requested_at).await?;
         } else {
-            has_answered = self.look_up(&status.mount, &resolved.path, requested_at).await?;
+            has_answered = self.look_up(&status.mount, &resolved.path, requested_at, Prior::None).await?;
         }
         self.checks.record_check(resolved.inode.id, requested_at);
         if has_answered {
@@ -190,6 +198,7 @@ impl FileSystem {
         mount: &Arc<Mount>,
         path: &GfsPath,
         requested_at: Monotonic,
+        prior: Prior<'_>,
     ) -> Result<bool, Error> {
         // While GooseFS changes a key, the namespace is the authority. The store may still show the old state.
         let reserved = self.reserved_keys(mount.id).await?;
@@ -198,7 +207,7 @@ impl FileSystem {
         }
         self.checks.bets.lock().record_sent_lookup(mount.id);
         let reconciler = Reconciler::new(self.clone(), mount.clone()).with_evidence(Evidence::Lookup(requested_at));
-        self.with_request_timeout(Box::pin(reconciler.refresh(vec![path.clone()]))).await??;
+        self.with_request_timeout(Box::pin(reconciler.refresh_one(path, prior))).await??;
         if !mount.has_modes()
             && let Ok(found) = self.handle.read(|read| meta::resolve(read, &Caller::system(), path)).await?
             && found.missing.is_empty()

@@ -16,7 +16,7 @@ use meta::{ActiveSyncOp, Caller, Difference, Mount, Observation, Op, Reject, Res
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use types::{GfsPath, LogIndex, Principal};
-use ufs::{Key, UnderStore};
+use ufs::{Key, ObjectInfo, UnderStore};
 
 /// Observations in one log entry. With the longest paths, the entry has about 2 MiB.
 pub(super) const OBSERVATIONS_PER_ENTRY: usize = 500;
@@ -30,6 +30,19 @@ pub struct Reconciler {
     pub concurrency: usize,
     pub mount: Arc<Mount>,
     pub(super) evidence: Evidence,
+}
+
+/// The knowledge with which a lookup begins.
+#[derive(Clone, Copy)]
+pub(super) enum Prior<'a> {
+    None,
+    /// The name is probably missing. See [`UnderStore::stat_unlisted`].
+    Unlisted,
+    /// The store has described this file, in response to a request that was sent after `seen` was applied.
+    Found {
+        info: &'a ObjectInfo,
+        seen: LogIndex,
+    },
 }
 
 #[derive(Default)]
@@ -114,13 +127,22 @@ impl Reconciler {
     }
 
     /// Brings paths up to date with one lookup each, and repeats the lookups that concurrent changes invalidate.
-    pub async fn refresh(&self, mut paths: Vec<GfsPath>) -> Result<ReconcileOutcome, Error> {
+    pub async fn refresh(&self, paths: Vec<GfsPath>) -> Result<ReconcileOutcome, Error> {
+        self.refresh_with(paths, Prior::None).await
+    }
+
+    /// Like [`Reconciler::refresh`], for one path.
+    pub(super) async fn refresh_one(&self, path: &GfsPath, prior: Prior<'_>) -> Result<ReconcileOutcome, Error> {
+        self.refresh_with(vec![path.clone()], prior).await
+    }
+
+    async fn refresh_with(&self, mut paths: Vec<GfsPath>, prior: Prior<'_>) -> Result<ReconcileOutcome, Error> {
         let mut applied = Vec::new();
         for round in 1..=LOOKUP_ROUNDS {
             if paths.is_empty() {
                 break;
             }
-            let observations = self.observe(&paths).await?;
+            let observations = self.observe_with(&paths, if round == 1 { prior } else { Prior::None }).await?;
             let outcome = self.apply(&observations).await?;
             applied.extend(outcome.applied);
             paths = outcome.superseded;
@@ -151,9 +173,13 @@ impl Reconciler {
 
     /// Looks up each path in the store. The result is sorted, and includes the missing ancestors of new objects.
     pub async fn observe(&self, paths: &[GfsPath]) -> Result<Vec<Observation>, Error> {
+        self.observe_with(paths, Prior::None).await
+    }
+
+    async fn observe_with(&self, paths: &[GfsPath], prior: Prior<'_>) -> Result<Vec<Observation>, Error> {
         let mut observations = Vec::new();
         for group in paths.chunks(self.concurrency) {
-            let lookups: Vec<_> = group.iter().map(|path| self.observe_one(path)).collect();
+            let lookups: Vec<_> = group.iter().map(|path| self.observe_one(path, prior)).collect();
             observations.extend(try_join_all(lookups).await?.into_iter().flatten());
         }
         observations.sort_by(|a, b| a.path.cmp(&b.path));
@@ -190,15 +216,15 @@ impl Reconciler {
         {
             return Ok(vec![Observation { path: path.clone(), found: None, seen }]);
         }
-        self.observe_one(path).await
+        self.observe_one(path, Prior::None).await
     }
 
     async fn is_sync_point(&self, path: &GfsPath) -> Result<bool, Error> {
         Ok(self.fs.handle.read(meta::sync_points).await?.iter().any(|point| point.path == *path))
     }
 
-    async fn observe_one(&self, path: &GfsPath) -> Result<Vec<Observation>, Error> {
-        let seen = self.fs.shared().applied();
+    async fn observe_one(&self, path: &GfsPath, prior: Prior<'_>) -> Result<Vec<Observation>, Error> {
+        let seen = if let Prior::Found { seen, .. } = prior { seen } else { self.fs.shared().applied() };
         let (path, levels, may_be_removed) =
             match self.fs.handle.read(|read| meta::resolve(read, &Caller::system(), path)).await? {
                 Ok(resolved) => {
@@ -211,9 +237,14 @@ impl Reconciler {
                 Err(reject) => return Err(reject.into()),
             };
         let Some(key) = self.key(&path).filter(|key| !key.is_root()) else { return Ok(Vec::new()) };
-        let chain = match levels {
-            1 => self.fs.stores.stat(self.mount.id, &key).await?.iter().filter_map(to_found).collect(),
-            _ => self.fs.stores.chain(self.mount.id, &key).await?,
+        let found = match prior {
+            Prior::Found { info, .. } if info.key == key => Some(info.clone()),
+            Prior::Unlisted => self.fs.stores.stat_unlisted(self.mount.id, &key).await?,
+            Prior::Found { .. } | Prior::None => self.fs.stores.stat(self.mount.id, &key).await?,
+        };
+        let chain = match found {
+            Some(found) if levels > 1 => self.fs.stores.chain_to(self.mount.id, &found).await?,
+            found => found.iter().filter_map(to_found).collect(),
         };
         if chain.is_empty() && may_be_removed {
             return Ok(vec![Observation { path, found: None, seen }]);

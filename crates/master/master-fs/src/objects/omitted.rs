@@ -4,7 +4,7 @@
 use super::{if_present, store_key};
 use crate::cursor::PassedKey;
 use crate::freshness::{ListPlan, just_before};
-use crate::{EntryPage, FileSystem, Freshness, Order, PageQuery};
+use crate::{EntryPage, FileSystem, Freshness, ObjectRead, Order, PageQuery};
 use master_shared::error::Error;
 use master_shared::level::KeyedEntry;
 use master_ufs::stores::store_error;
@@ -38,8 +38,9 @@ impl FileSystem {
         principal: &Principal,
         path: &GfsPath,
         fresh: Freshness,
+        object: ObjectRead<'_>,
     ) -> Result<Status, Error> {
-        let status = self.status(principal, path, fresh).await;
+        let status = self.status_to_read(principal, path, self.demand(fresh), object).await;
         let is_taken = status.as_ref().map_or_else(
             |error| !matches!(error, Error::Rejected(Reject::NotFound(_))),
             |status| !status.spot.inode.is_directory(),

@@ -37,7 +37,13 @@ impl Stores {
     /// missing.
     pub async fn chain(&self, mount: MountId, key: &Key) -> Result<Vec<UfsEntry>, TaskError> {
         let Some(last) = self.stat(mount, key).await? else { return Ok(Vec::new()) };
-        let (store, trimmed) = (self.get(mount)?, key.as_str().trim_end_matches('/'));
+        self.chain_to(mount, &last).await
+    }
+
+    /// Like [`Stores::chain`], for an entry that has been looked up.
+    pub async fn chain_to(&self, mount: MountId, last: &ObjectInfo) -> Result<Vec<UfsEntry>, TaskError> {
+        let store = self.get(mount)?;
+        let trimmed = last.key.as_str().trim_end_matches('/');
         let mut out = Vec::new();
         for (slash, _) in trimmed.match_indices('/') {
             let parent = parse(&trimmed[..=slash])?;
@@ -45,7 +51,7 @@ impl Stores {
             let info = if store.capabilities().modes { store.stat(&parent).await.map_err(store_error)? } else { None };
             out.extend(to_found(&info.unwrap_or_else(|| ObjectInfo::dir(parent))));
         }
-        out.extend(to_found(&last));
+        out.extend(to_found(last));
         Ok(out)
     }
 }

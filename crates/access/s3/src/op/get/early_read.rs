@@ -6,7 +6,7 @@
 use crate::call::Call;
 use crate::content::Content;
 use client::Freshness;
-use client::files::{Entry, Lookup};
+use client::files::{Entry, Lookup, Opening};
 use futures::FutureExt;
 use s3s::{S3Result, dto};
 use std::ops::Range;
@@ -34,9 +34,13 @@ impl EarlyRead {
     }
 }
 
-/// Like [`Call::object`], but also opens the requested range if the headers have to be loaded.
-pub(super) async fn look_up(call: &Call, input: &dto::GetObjectInput) -> S3Result<(Entry, Option<EarlyRead>)> {
-    let mut lookup = call.object(&input.bucket, &input.key).boxed();
+/// Like [`Call::open`], but also opens the requested range if the headers have to be loaded.
+pub(super) async fn look_up(
+    call: &Call,
+    input: &dto::GetObjectInput,
+    opening: Option<Opening>,
+) -> S3Result<(Entry, Option<EarlyRead>)> {
+    let mut lookup = call.open(&input.bucket, &input.key, opening).boxed();
     tokio::select! {
         biased;
         entry = &mut lookup => Ok((entry?, None)),

@@ -1,5 +1,7 @@
 //! The task that downloads a fetch's range, passes the chunks to its readers and writes them to the cache.
 
+mod preview;
+
 use super::{CHUNK_PIECES_MAX, CacheMode, SharedFetch, State};
 use crate::block_store::{Lease, Origin};
 use crate::error::WorkerError;
@@ -7,7 +9,7 @@ use crate::under_store::fetch::Inner;
 use crate::under_store::fetch::verify::RangeCheck;
 use bytes::{Buf, Bytes};
 use futures::StreamExt;
-use futures::stream::{self, BoxStream};
+use futures::stream::BoxStream;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +17,7 @@ use tier::PIECE_BYTES;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, timeout};
 use types::{BlockId, RateKind};
-use ufs::{Failure, Key, Layered, Priority, UfsError, Verb};
+use ufs::{Failure, Key, Layered, Priority, ReadStream, UfsError, Verb};
 
 /// Maximum concurrent cache writes of one fetch.
 const CACHE_WRITES_MAX: usize = 4;
@@ -124,7 +126,10 @@ async fn download(inner: &Inner, fetch: &SharedFetch, plan: &FetchPlan) -> Resul
     inner.metrics.fetches.inc();
     namespace_stats.record_store_request();
     let range = plan.object_offset(pieces.start)..plan.object_offset(pieces.end);
-    let mut body = open_body(inner, &mounted.layered, fetch, plan, range).await?;
+    let mut body = match Box::pin(preview::open_body(inner, &mounted.layered, fetch, plan, range.clone())).await? {
+        Some(body) => body,
+        None => open_body(inner, &mounted.layered, fetch, plan, range).await?,
+    };
     let to_error = |failure| {
         let source = UfsError::new(Verb::Read, mounted.store.uri(), Some(&plan.key), failure);
         WorkerError::Store { block: plan.block, source }
@@ -190,7 +195,7 @@ async fn download(inner: &Inner, fetch: &SharedFetch, plan: &FetchPlan) -> Resul
     Ok(())
 }
 
-/// Requests a byte range of the object, unless the master has already fetched it.
+/// Requests a byte range of the object.
 async fn open_body(
     inner: &Inner,
     store: &Layered,
@@ -198,22 +203,30 @@ async fn open_body(
     plan: &FetchPlan,
     range: Range<u64>,
 ) -> Result<ResponseBody, WorkerError> {
-    if let Some(content) = inner.resolver.take_preview(plan.block.container(), &range) {
-        return Ok(ResponseBody { stream: stream::empty().boxed(), leftover: content, check: None });
-    }
+    let response = request(inner, store, fetch, plan, range.clone()).await?;
+    let check = response.checksum.and_then(|checksum| inner.checks.join(plan.block, checksum, range.start));
+    Ok(ResponseBody { stream: response.body, leftover: Bytes::new(), check })
+}
+
+async fn request(
+    inner: &Inner,
+    store: &Layered,
+    fetch: &SharedFetch,
+    plan: &FetchPlan,
+    range: Range<u64>,
+) -> Result<ReadStream, WorkerError> {
     let started = Instant::now();
     let version = plan.origin.fingerprint.as_ref();
-    let response = store.read_with_priority(&plan.key, range.clone(), version, fetch.priority.clone()).await;
+    let response = store.read_with_priority(&plan.key, range, version, fetch.priority.clone()).await;
     inner.metrics.fetch_seconds.record(started.elapsed());
-    let response = match response {
+    let mut response = match response {
         Ok(response) => response,
         Err(error) => return Err(handle_store_error(inner, plan, error).await),
     };
-    if let Some(headers) = response.headers.filter(|_| plan.is_load && plan.block.index() == 0) {
+    if let Some(headers) = response.headers.take().filter(|_| plan.is_load && plan.block.index() == 0) {
         inner.loaded_headers.lock().insert(plan.block, headers);
     }
-    let check = response.checksum.and_then(|checksum| inner.checks.join(plan.block, checksum, range.start));
-    Ok(ResponseBody { stream: response.body, leftover: Bytes::new(), check })
+    Ok(response)
 }
 
 /// Merges the fetch with its neighbours if the plan allows that, and returns the pieces to request.
