@@ -138,6 +138,12 @@ prepare_tool() {
       command -v "$1"
       ;;
     wheel-tools) wheel_tools ;;
+    duckdb)
+      # The package on PyPI downloads its S3 support at run time.
+      prefix=$(conda_prefix duckdb-extension-httpfs 1.5.1 python-duckdb=1.5.1 python=3.12) ||
+        unavailable "installing DuckDB needs micromamba on PATH"
+      printf '%s\n' "$prefix/bin/python"
+      ;;
     actionlint | helm | rclone | seaweedfs)
       command -v "$(conda_tool "$1")" || unavailable "$1 is not installed; put micromamba on PATH, or set $(tool_variable "$1")"
       ;;
@@ -168,7 +174,7 @@ prepare_tool() {
     *)
       unknown=$1
       shift
-      die "there is no prerequisite named '$unknown'; choose azurite, chromium, fio, helm, kubernetes, prometheus, promtool," \
+      die "there is no prerequisite named '$unknown'; choose azurite, chromium, duckdb, fio, helm, kubernetes, prometheus, promtool," \
         "actionlint, wheel-tools, rclone, s3fs, ceph, seaweedfs, csi-provisioner, csi-sanity," "$@"
       ;;
   esac

@@ -27,6 +27,7 @@ PARTS = {
     "dlio": Part("DLIO on a mount, beside a local disk, JuiceFS and rclone; 5 minutes", needs=["peers", "dlio"]),
     "python": Part("The Python package beside other clients and a local disk", needs=["python"]),
     "columns": Part("Store bytes and time for cold Parquet columns; 1 minute", needs=["python"]),
+    "engines": Part("TPC-H in Polars, ClickHouse and DuckDB through the gateway"),
     "reads": Part("Random cold reads, under-store fallback, and memory under slow readers; 1 minute"),
     "prefetch": Part("The gain of each kind of prefetch on its own workload; 3 minutes", needs=["hadoop"]),
     "hot": Part("Many readers of one file on bandwidth-limited workers; needs root"),

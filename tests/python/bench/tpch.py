@@ -6,7 +6,7 @@ import io
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -121,10 +121,11 @@ class Warehouse:
         return sorted(tuple(row.values()) for data in files for row in parquet.read_table(io.BytesIO(data)).to_pylist())
 
 
-def generate(directory: Path, scale: float) -> dict[str, bytes]:
+def generate(directory: Path, scale: float, tables: Iterable[str] = FILES_PER_TABLE) -> dict[str, bytes]:
     """Writes the tables to `directory` as Parquet, and returns the files by relative path."""
     extras.install("spark")
     generator = [f"{sys.prefix}/bin/tpchgen-cli", "parquet", "--quiet", f"--output-dir={directory}"]
-    for table, parts in FILES_PER_TABLE.items():
+    for table in tables:
+        parts = FILES_PER_TABLE[table]
         subprocess.check_call([*generator, f"--scale-factor={scale}", f"--tables={table}", f"--parts={parts}"])
     return {str(file.relative_to(directory)): file.read_bytes() for file in directory.rglob("*.parquet")}

@@ -1,0 +1,1 @@
+from s3.conftest import *  # noqa: F403
