@@ -179,22 +179,6 @@ mod tests {
         assert_eq!(*fetched.lock(), [0, 1, 2, 3], "without permits, only the requested chunk is fetched");
     }
 
-    /// Reads a cold file of 128 MiB in `ranges`, from a store whose requests all take `latency`. Returns the number of
-    /// round trips for which the reader has waited. The clock must be paused.
-    async fn round_trips(budget: &'static Semaphore, latency: Duration, ranges: Vec<Range<u64>>) -> u128 {
-        let file = ChunkReadAhead::<()>::new(CHUNKS, 128 * MIB, budget, move |range| {
-            let data = Bytes::from(vec![0; to_usize(range.end - range.start)]);
-            tokio::time::sleep(latency).map(|()| Ok(data)).boxed()
-        });
-        let started = Instant::now();
-        for range in ranges {
-            file.read(&range, true).await.expect("the fetch succeeds");
-            // Lets the tasks of finished chunks return their permits.
-            tokio::task::yield_now().await;
-        }
-        started.elapsed().as_millis() / latency.as_millis()
-    }
-
     #[tokio::test(start_paused = true)]
     async fn a_long_cold_scan_widens_its_window_unless_the_store_is_slow() {
         static BUDGET: Semaphore = Semaphore::const_new(64);
@@ -210,5 +194,21 @@ mod tests {
         static BUDGET: Semaphore = Semaphore::const_new(64);
         let columns = Vec::from_iter((0..8).map(|index| index * MIB..index * MIB + 3 * MIB / 4));
         assert_eq!(round_trips(&BUDGET, Duration::from_millis(50), columns).await, 2);
+    }
+
+    /// Reads a cold file of 128 MiB in `ranges`, from a store whose requests all take `latency`. Returns the number of
+    /// round trips for which the reader has waited. The clock must be paused.
+    async fn round_trips(budget: &'static Semaphore, latency: Duration, ranges: Vec<Range<u64>>) -> u128 {
+        let file = ChunkReadAhead::<()>::new(CHUNKS, 128 * MIB, budget, move |range| {
+            let data = Bytes::from(vec![0; to_usize(range.end - range.start)]);
+            tokio::time::sleep(latency).map(|()| Ok(data)).boxed()
+        });
+        let started = Instant::now();
+        for range in ranges {
+            file.read(&range, true).await.expect("the fetch succeeds");
+            // Lets the tasks of finished chunks return their permits.
+            tokio::task::yield_now().await;
+        }
+        started.elapsed().as_millis() / latency.as_millis()
     }
 }
