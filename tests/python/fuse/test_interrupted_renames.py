@@ -65,6 +65,19 @@ def test_ctrl_c_stops_a_rename_and_removes_its_copies(user, uri, bucket, proxy):
     assert (names(bucket, "src/"), names(bucket, "dst/")) == ([], NAMES)
 
 
+def test_ctrl_c_keeps_the_source_of_a_file_that_replaces_another(user, uri, bucket, proxy):
+    mount = user.mount(uri)
+    new, old = (mount / "src" / name for name in NAMES[:2])
+    with proxy.hold("CopyObject") as copy, subprocess.Popen(["mv", new, old]) as mv:
+        copy.wait()
+        mv.send_signal(signal.SIGINT)
+        assert mv.wait() == -signal.SIGINT
+        remove = subprocess.Popen(["rm", old])
+    assert remove.wait() == 0
+    assert names(bucket, "src/") == [NAMES[0], *NAMES[2:]]
+    eventually(lambda: new.exists() and new.read_text() == NAMES[0])
+
+
 def test_a_handled_signal_does_not_stop_a_rename(user, uri, bucket, proxy):
     mount = user.mount(uri)
     program = "import os, signal, sys; signal.signal(signal.SIGINT, lambda *_: None); os.rename(*sys.argv[1:])"
@@ -112,5 +125,12 @@ def test_a_read_only_mount_shows_both_names_and_leaves_the_rename(user, uri, buc
     assert not mount.directory("cache").exists()
 
     mount = user.mount(uri)
+    if not is_committed:
+        # The read-only mount has shown a whole source, so the target may go.
+        assert 'stops it and keeps "src"' in mount.output
+        subprocess.run(["rm", "-rf", mount / "dst"], check=True)
+        assert names(bucket, "src/") == sorted(os.listdir(mount / "src")) == NAMES
+        return
+    assert 'so keep "dst"' in mount.output
     eventually(lambda: names(bucket, "src/") == [])
     assert names(bucket, "dst/") == sorted(os.listdir(mount / "dst")) == NAMES

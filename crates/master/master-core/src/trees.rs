@@ -31,6 +31,8 @@ struct Run {
     /// The result that would commit a rename whose caller has left. It is journaled when the caller returns or the
     /// rename stops.
     last_copies: Option<TreeStep>,
+    /// Why a committed rename must not delete its source.
+    keeps_source: Option<TreeFailure>,
 }
 
 /// The tree operations that this leader drives.
@@ -117,6 +119,11 @@ impl Core {
             if is_stopped || now.mono - *run.without_caller_since.get_or_insert(now.mono) >= CALLER_GRACE {
                 let step = run.last_copies.take().unwrap_or(TreeStep::Stop);
                 let failure = if is_stopped { stopped_by_caller(level) } else { caller_disconnected() };
+                // A copy that has replaced its target cannot be taken back. The namespace must show it.
+                if tree.replaces() && step != TreeStep::Stop {
+                    run.keeps_source = Some(failure);
+                    return self.journal_step(now, id, step, None);
+                }
                 self.journal_step(now, id, step, Some(failure));
             }
             return;
@@ -127,6 +134,9 @@ impl Core {
         }
         if matches!(tree.phase, TreePhase::Renewing { .. } | TreePhase::Pruning { .. }) {
             return self.journal_step(now, id, TreeStep::Continue, None);
+        }
+        if let Some(failure) = run.keeps_source.take() {
+            return self.journal_step(now, id, TreeStep::Stop, Some(failure));
         }
         if tree.phase == (TreePhase::Listing { after: None }) {
             if self.shared.uploads.lock().may_complete(intent.mount, &tree.source.key, now.mono) {
@@ -164,11 +174,15 @@ impl Core {
         self.has_caller(id) && !self.is_stopped(id)
     }
 
-    /// Returns whether `step` completes the copies of a rename that can still be rolled back.
-    fn would_commit(&self, id: IntentId, step: &TreeStep) -> bool {
+    /// Returns whether `step` would commit a rename that no caller wants. A person who finds its source whole is likely
+    /// to remove its target.
+    fn commits_unwanted(&self, id: IntentId, step: &TreeStep) -> bool {
         let TreeStep::Copied { copies } = step else { return false };
         let Some((_, tree)) = tree_of(&self.namespace, id) else { return false };
-        !tree.replaces() && tree.objects_done + copies.len() as u64 == tree.objects
+        // A failover does not split the rename of a single file whose copy has arrived.
+        let is_in_doubt = self.trees.runs.get(&id).is_some_and(|run| run.is_in_doubt);
+        let is_recovered_file = is_in_doubt && !tree.source.key.ends_with('/') && !self.is_stopped(id);
+        !self.is_wanted(id) && !is_recovered_file && tree.objects_done + copies.len() as u64 == tree.objects
     }
 
     /// Returns whether the source is an incomplete file whose upload never reached its completion. An object at its key
@@ -183,19 +197,15 @@ impl Core {
     pub(super) fn tree_task_done(&mut self, now: Now, id: IntentId, result: Result<TaskOutput, TaskError>) {
         let has_caller = self.is_wanted(id);
         let level = self.namespace.counters().rules;
-        let would_commit = matches!(&result, Ok(TaskOutput::Tree(step, _)) if self.would_commit(id, step));
+        let commits_unwanted = matches!(&result, Ok(TaskOutput::Tree(step, _)) if self.commits_unwanted(id, step));
         let Some(run) = self.trees.runs.get_mut(&id) else { return };
         let failures = run.failures + 1;
-        let was_in_doubt = run.is_in_doubt;
         *run = Run::default();
         match result {
             // The caller's request may have returned before the store produced this listing, so the listing is
             // discarded.
             Ok(TaskOutput::Tree(TreeStep::Listed { .. }, _)) if !has_caller => {}
-            // A repeated step does commit, because a rollback would have to keep the copies that it has adopted.
-            Ok(TaskOutput::Tree(step, _)) if would_commit && !has_caller && !was_in_doubt => {
-                run.last_copies = Some(step);
-            }
+            Ok(TaskOutput::Tree(step, _)) if commits_unwanted => run.last_copies = Some(step),
             Ok(TaskOutput::Tree(step, error)) => {
                 run.is_in_doubt = error.as_ref().is_some_and(TaskError::is_transient);
                 let failure = error.filter(|error| !error.is_transient()).map(|error| failure_of(error, level));
@@ -240,7 +250,7 @@ fn caller_disconnected() -> TreeFailure {
 
 /// Unlike a disconnection, this is final. The caller still waits for the outcome, and must not start again.
 fn stopped_by_caller(level: u32) -> TreeFailure {
-    let message = "the rename was stopped by its caller".to_owned();
+    let message = "the operation was stopped because its caller was killed".to_owned();
     TreeFailure { cause: FailureCause::refusal(level, Reason::Other), message }
 }
 

@@ -122,7 +122,7 @@ impl PrivateCluster {
             master = self.start_master(&servers.master).await?;
             master.abandon_changes(unfinished::ABANDONED).await?;
         }
-        master.release_changes();
+        master.release_changes().await?;
         let local::Servers { worker, env, .. } = servers;
         let outcome = Box::pin(self.run_worker(&master, worker, env, mount_point)).await;
         let stopped = master.stop(DRAIN_TIMEOUT).await;

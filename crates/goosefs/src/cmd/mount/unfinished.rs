@@ -1,6 +1,6 @@
 //! Handles the renames and deletes that the previous mount of a store has left unfinished.
 //!
-//! A writable mount resumes them. A read-only mount must not, but their names stay reserved until they end. It
+//! A writable mount ends them. A read-only mount must not, but their names stay reserved until they end. It
 //! therefore runs on a copy of the metadata in which they are abandoned, and leaves the original for a writable mount.
 //! The copy has a cache of its own, because it allocates block ids that the original will allocate again.
 
@@ -19,23 +19,27 @@ pub const ABANDONED: &str = "it is unfinished, and waits for the next writable m
 pub fn notices(changes: &[UnfinishedChange], store: &Store) -> String {
     let name = |path: &GfsPath| path.as_str().strip_prefix(&format!("/{}/", store.name)).map(str::to_owned);
     let quoted = |path: &GfsPath| format!("{:?}", name(path).unwrap_or_else(|| path.to_string()));
-    let consequence = match store.is_read_only() {
-        true => {
-            "This mount shows the store as it is, with a temporary cache. The next writable mount finishes or stops it."
+    let actor = if store.is_read_only() { "The next writable mount" } else { "This mount" };
+    let notice = |change: &UnfinishedChange| match change {
+        UnfinishedChange::Rename { from, to, is_committed } => {
+            let from = quoted(from);
+            let to = quoted(to);
+            let outcome = match is_committed {
+                true => format!("deletes the rest of {from}, so keep {to}"),
+                false => format!("stops it and keeps {from}; some copies may remain at {to}"),
+            };
+            Some(format!("The previous mount did not finish the rename of {from} to {to}. {actor} {outcome}.\n"))
         }
-        false => {
-            "This mount finishes or stops it. `goosefs doctor` on the mount point reports any objects that remain."
+        UnfinishedChange::Delete { path } => {
+            Some(format!("The previous mount did not finish the delete of {}. {actor} stops it.\n", quoted(path)))
         }
+        _ => None,
     };
-    let notice = |change: &UnfinishedChange| {
-        let subject = match change {
-            UnfinishedChange::Rename { from, to } => format!("rename of {} to {}", quoted(from), quoted(to)),
-            UnfinishedChange::Delete { path } => format!("delete of {}", quoted(path)),
-            _ => return None,
-        };
-        Some(format!("The previous mount did not finish the {subject}. {consequence}\n"))
-    };
-    changes.iter().filter_map(notice).collect()
+    let mut notices: String = changes.iter().filter_map(notice).collect();
+    if store.is_read_only() && !changes.is_empty() {
+        notices.push_str("This mount shows the store as it is, and has a temporary cache.\n");
+    }
+    notices
 }
 
 /// The directories of the copy that a read-only mount may run on.

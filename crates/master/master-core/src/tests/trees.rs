@@ -203,14 +203,17 @@ fn the_last_copy_commits_a_rename_only_if_its_caller_returns() {
 }
 
 #[test]
-fn recovery_copies_nothing_into_a_target_that_was_removed() {
-    let mut fixture = job_output(StoreKind::Objects, 3);
-    fixture.submit(ID, &rename());
-    fixture.run_to(&TreePhase::Copying { page: 1 });
-    fixture.crash();
-    (0..3).for_each(|number| fixture.delete(&format!("e/part-{number:04}")));
-    fixture.settle();
-    assert_eq!((fixture.count("d/"), fixture.count("e/")), (4, 0));
+fn recovery_without_a_caller_neither_copies_nor_commits() {
+    for has_copied in [false, true] {
+        let mut fixture = job_output(StoreKind::Objects, 3);
+        fixture.submit(ID, &rename());
+        fixture.run_to(&TreePhase::Copying { page: 1 });
+        assert!(!has_copied || fixture.execute(0));
+        fixture.crash();
+        fixture.settle();
+        assert_eq!(fixture.count("d/"), 4);
+        assert_eq!(fixture.store.calls(Verb::Copy), 3 + u64::from(has_copied));
+    }
 }
 
 #[test]

@@ -16,6 +16,8 @@ pub enum UnfinishedChange {
     Rename {
         from: GfsPath,
         to: GfsPath,
+        /// Whether the target is complete, and only the source remains to be deleted.
+        is_committed: bool,
     },
     Delete {
         path: GfsPath,
@@ -39,9 +41,17 @@ impl Master {
         Ok(())
     }
 
-    /// Lets this master change its stores.
-    pub fn release_changes(&self) {
-        self.handle.shared.holds_store_changes.store(false, Ordering::Release);
+    /// Lets this master change its stores. The callers of the unfinished changes have ended with the program, so the
+    /// changes that need one stop at once.
+    pub async fn release_changes(&self) -> Result<(), Error> {
+        let shared = &self.handle.shared;
+        for intent in self.changing_intents().await? {
+            if let (Some(tree), Some(operation)) = (intent.tree(), intent.operation) {
+                shared.stop_requests.record(&tree.user, operation);
+            }
+        }
+        shared.holds_store_changes.store(false, Ordering::Release);
+        Ok(())
     }
 
     async fn changing_intents(&self) -> Result<Vec<Intent>, Error> {
@@ -56,7 +66,9 @@ fn describe(intent: &Intent) -> UnfinishedChange {
     let Some(tree) = intent.tree() else { return UnfinishedChange::Other };
     let source = tree.source.path.clone();
     match tree.target() {
-        Some(target) => UnfinishedChange::Rename { from: source, to: target.path.clone() },
+        Some(target) => {
+            UnfinishedChange::Rename { from: source, to: target.path.clone(), is_committed: tree.is_committed() }
+        }
         None => UnfinishedChange::Delete { path: source },
     }
 }

@@ -18,9 +18,6 @@ impl Step<'_> {
     pub(super) async fn copy(&self, task: &TreeTask) -> Result<TaskOutput, TaskError> {
         let targets =
             if self.is_first_on_file { vec![self.recorded_target()] } else { self.observe(Side::Target).await? };
-        if !task.has_caller && !self.has_unrecorded_copy(&targets) {
-            return Ok(TaskOutput::Done(None));
-        }
         let shared = &self.stores.shared;
         let until = shared.clock.monotonic() + STEP_TIME;
         let mut pending = self.page.objects.iter().zip(targets).zip(0..);
@@ -31,9 +28,9 @@ impl Step<'_> {
                 && shared.clock.monotonic() < until
                 && let Some(((object, target), number)) = pending.next()
             {
-                // A stopped rename still records the copies of an earlier attempt.
-                let is_wanted = target.is_some() || !shared.stop_requests.contains(self.tree, task.operation);
-                if object.copy.is_none() && is_wanted {
+                // A rename that no caller wants only records the copies of an earlier attempt.
+                let is_wanted = task.has_caller && !shared.stop_requests.contains(self.tree, task.operation);
+                if object.copy.is_none() && (is_wanted || self.may_be_copy(target.as_ref())) {
                     let source = at_key(&object.key, &object.version);
                     running.push(async move { (number, self.copy_object(&source, target).await) });
                 }
@@ -51,12 +48,9 @@ impl Step<'_> {
         }
     }
 
-    /// Returns whether an earlier attempt at this step may have left a copy among `targets`.
-    fn has_unrecorded_copy(&self, targets: &[Option<ObjectVersion>]) -> bool {
-        let replaced = self.recorded_target();
-        let is_new = |target: &ObjectVersion| replaced.as_ref().is_none_or(|old| !old.is_same_version(target));
-        let mut pairs = self.page.objects.iter().zip(targets);
-        pairs.any(|(object, target)| object.copy.is_none() && target.as_ref().is_some_and(is_new))
+    /// Returns whether an earlier attempt may have written `target`.
+    fn may_be_copy(&self, target: Option<&ObjectVersion>) -> bool {
+        target.is_some_and(|target| self.recorded_target().is_none_or(|old| !old.is_same_version(target)))
     }
 
     /// Returns the version that the listing found at the target of a file. The copy itself checks it.
