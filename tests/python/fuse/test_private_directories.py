@@ -63,6 +63,17 @@ def test_a_command_does_not_reopen_an_emptied_private_directory(cluster, emptied
     check()
 
 
+def test_another_user_cannot_take_the_name_of_an_emptied_private_directory(cluster, emptied, source):
+    check = emptied("alice", "700")
+    guest = Endpoint.create_key(cluster.cli, local_port(cluster), "guest").client()
+    with fails("AccessDenied"):
+        guest.put_object(Bucket="data", Key="hr", Body=b"x")
+    cluster.cli("fs", "mkdir", "/data/mine", user="guest")
+    assert cluster.run("fs", "mv", "/data/mine", "/data/hr", user="guest").returncode == 1
+    cluster.cli("fs", "copyFromLocal", source, "/data/hr", user="alice")
+    check()
+
+
 @needs_root
 @pytest.mark.parametrize("script", ["mkdir -p hr; cp $1/f hr", "cp -r $1 hr"])
 def test_a_mount_does_not_reopen_an_emptied_private_directory(cluster, emptied, source, start_mount, script):

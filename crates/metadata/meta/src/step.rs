@@ -304,6 +304,7 @@ impl<'r> Step<'_, 'r> {
         let is_returning = self.returning(resolved, parents)?.count > 0;
         let needed = if is_returning { Right::EXECUTE } else { Right::WRITE.and(Right::EXECUTE) };
         self.caller.check(needed, &parent.inode, &parent.path)?;
+        self.check_not_private(resolved)?;
         self.check_looked_up(resolved)?;
         Ok(self.check_covered(parent.mount, &resolved.missing_key(), path)?)
     }

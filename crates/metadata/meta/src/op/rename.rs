@@ -71,6 +71,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &Rename, existing: Existing) ->
     source.check_writable()?;
     step.check_removable(from, entry)?;
     step.caller.check(Right::WRITE.and(Right::EXECUTE), &to.inode, &to.path)?;
+    step.check_not_private(&target)?;
     step.check_looked_up(&target)?;
     let to_key = to.child_key(name, entry.inode.is_directory());
     step.check_covered(entry.mount, &entry.key, &op.path)?;

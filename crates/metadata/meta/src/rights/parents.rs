@@ -94,6 +94,16 @@ impl Step<'_, '_> {
         Returning::find(self.read(), self.caller, resolved, parents)
     }
 
+    /// Fails if a new entry would take the name of a vanished private directory that does not admit the caller. That
+    /// would end its protection, and its owner's next files would be open.
+    pub fn check_not_private(&self, resolved: &Resolved) -> Result<(), OpError> {
+        let is_checked = self.counters.rules >= crate::LEVEL_PRIVATE_DIRECTORIES && !resolved.mount.has_modes();
+        if is_checked && !self.caller.superuser {
+            Returning::find(self.read(), self.caller, resolved, &resolved.missing)?;
+        }
+        Ok(())
+    }
+
     /// Creates the missing `parents`, and returns them from the top down.
     pub fn create_parents(
         &mut self,
