@@ -67,6 +67,14 @@ def test_an_opening_request_finds_a_delete(gateway, s3, bucket):
         assert send(gateway, f"{name}/f", request).status == 404, name
 
 
+def test_an_object_is_found_after_a_file_and_a_directory_have_replaced_each_other(s3, bucket):
+    cache(s3, bucket, ["a/table", "b/table/part"])
+    for old, new in [("a/table", "a/table/part"), ("b/table/part", "b/table")]:
+        bucket.delete(old)
+        bucket.put(new, NEW)
+        assert read(s3, new) == NEW
+
+
 def test_attributes_and_the_first_part_open_an_object(s3, bucket):
     Upload(s3, "parts/f").put(1, bytes(5 * MIB)).put(2, b"end").complete()
     s3.get_object(Bucket="data", Key="parts/f", PartNumber=1)["Body"].read()

@@ -15,6 +15,13 @@ pub struct ObjectRead<'a> {
     pub preview: Option<&'a PreviewAnswer>,
 }
 
+impl ObjectRead<'_> {
+    /// Returns how to check an entry that makes the object missing, if a client is asking for the object.
+    fn obstacle(self) -> Option<Opening> {
+        (self.opening.is_some() || self.preview.is_some()).then_some(Opening::Obstacle)
+    }
+}
+
 impl FileSystem {
     /// Returns the status of a path with the requested freshness.
     pub async fn status(&self, principal: &Principal, path: &GfsPath, fresh: Freshness) -> Result<Status, Error> {
@@ -74,8 +81,11 @@ impl FileSystem {
         }
         let has_rechecked = match &current {
             Ok(status) if may_still_grow(status) => self.recheck(status, Bound::since(demand.began)).await?,
-            Ok(status) => self.recheck(status, self.opening_bound(status, demand, object.opening)).await?,
-            Err(Reject::ParentIsFile(file)) => self.recheck_path(file, demand).await?,
+            Ok(status) => {
+                let opening = if status.spot.inode.is_directory() { object.obstacle() } else { object.opening };
+                self.recheck(status, self.opening_bound(status, demand, opening)).await?
+            }
+            Err(Reject::ParentIsFile(file)) => self.recheck_path_for(file, demand, object.obstacle()).await?,
             Err(_) => false,
         };
         if has_rechecked {
@@ -125,8 +135,12 @@ impl FileSystem {
 
     /// Rechecks the inode at `path`, if there is one. Returns whether it may have changed.
     pub(super) async fn recheck_path(&self, path: &GfsPath, demand: Demand) -> Result<bool, Error> {
+        self.recheck_path_for(path, demand, None).await
+    }
+
+    async fn recheck_path_for(&self, path: &GfsPath, demand: Demand, opening: Option<Opening>) -> Result<bool, Error> {
         match self.handle.read(|read| meta::status(read, &Caller::system(), path)).await? {
-            Ok(status) => self.recheck(&status, self.entry_bound(&status, demand)).await,
+            Ok(status) => self.recheck(&status, self.opening_bound(&status, demand, opening)).await,
             Err(_) => Ok(true),
         }
     }

@@ -26,6 +26,8 @@ pub enum Opening {
     },
     /// The known version does not meet the request's conditions, or lacks its range.
     Refusal,
+    /// The entry makes the object missing: it is a directory of that name, or a file above it.
+    Obstacle,
 }
 
 impl FileSystem {
@@ -40,9 +42,8 @@ impl FileSystem {
 
     /// Returns the time of the oldest store request that `opening` accepts, or `None` if the ordinary bound applies.
     fn oldest_check(&self, entry: &Status, demand: Demand, opening: Opening) -> Option<Monotonic> {
-        let file = entry.spot.inode.file()?;
         // The request for the headers compares the version too.
-        if self.lacks_headers(entry) {
+        if opening != Opening::Obstacle && self.lacks_headers(entry) {
             return None;
         }
         let is_default = demand.fresh == Freshness::Once
@@ -51,16 +52,17 @@ impl FileSystem {
         let recently = Monotonic(demand.began.0.saturating_sub(SAME_QUERY_WINDOW));
         match opening {
             Opening::Refusal => Some(demand.began),
-            Opening::Status | Opening::Suffix | Opening::Range { .. } if !is_default => None,
+            _ if !is_default => None,
             Opening::Status => {
                 let position = position_of(&entry.spot);
                 let listed_at = self.checks.ranges(entry.spot.parent, |ranges| Some(ranges.containing(position)?.1.at));
                 Some(if listed_at >= Some(recently) { recently } else { demand.began })
             }
-            Opening::Suffix => Some(recently),
+            Opening::Suffix | Opening::Obstacle => Some(recently),
             Opening::Range { start, end } => {
+                let length = entry.spot.inode.file()?.length;
                 let has_first_byte = start == 0;
-                let has_last_byte = start < file.length && end >= file.length;
+                let has_last_byte = start < length && end >= length;
                 (has_first_byte != has_last_byte).then_some(recently)
             }
         }
