@@ -5,6 +5,7 @@ use crate::freshness::{Absence, Demand, Search};
 use master_shared::error::Error;
 use master_shared::expiry_guards::ExpiryGuard;
 use meta::{BeginGeneration, Caller, Condition, CreateDirectory, CreateFile, Reject, Resolved, RightsOp};
+use std::borrow::Cow;
 use types::{GfsPath, MAX_DEPTH, OperationId, Principal, WriteType};
 
 /// The checks that a mutation needs for its path.
@@ -214,10 +215,16 @@ impl FileSystem {
                 absence = Absence::Verified;
             }
         }
-        if absence == Absence::Presumed && pending.is_none() && self.lacks_ancestor(resolved, demand).await? {
-            return Ok(());
+        let mut known = Cow::Borrowed(resolved);
+        if absence == Absence::Presumed && pending.is_none() && resolved.missing.len() > 1 {
+            if self.lacks_ancestor(resolved, demand).await? {
+                return Ok(());
+            }
+            // The ancestor is loaded now, and a load that starts above it would add nothing.
+            let Ok(current) = self.handle.read(|read| meta::resolve(read, caller, path)).await? else { return Ok(()) };
+            known = Cow::Owned(current);
         }
-        let load_name = self.find_missing(path, resolved, demand, absence);
+        let load_name = self.find_missing(path, &known, demand, absence);
         futures::try_join!(load_name, self.load_ancestors(path, demand, absence))?;
         // Loading the name would have removed its record.
         if let Some(lookup) = pending
@@ -228,11 +235,8 @@ impl FileSystem {
         Ok(())
     }
 
-    /// Returns whether a path has an unknown ancestor, and the store has neither a file of its name nor a key below it.
+    /// Returns whether the store has neither a file named like the topmost unknown ancestor nor a key below it.
     async fn lacks_ancestor(&self, resolved: &Resolved, demand: Demand) -> Result<bool, Error> {
-        if resolved.missing.len() < 2 {
-            return Ok(false);
-        }
         let mut topmost = resolved.clone();
         topmost.missing.truncate(1);
         let path = topmost.last().path.child(&topmost.missing[0]);
