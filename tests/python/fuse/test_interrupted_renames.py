@@ -12,6 +12,8 @@ from fuse.account import Account
 
 NAMES = [f"part-{number:03}" for number in range(70)]
 CHANGES = ("PutObject", "CopyObject", "DeleteObject", "DeleteObjects", "AbortMultipartUpload")
+# A background job inherits an ignored SIGINT.
+MV = ["env", "--default-signal=INT", "mv"]
 DELETES = ("DeleteObject", "DeleteObjects")
 
 
@@ -38,7 +40,7 @@ def remove_target(bucket):
 
 
 def start_mv(mount):
-    return subprocess.Popen(["mv", mount / "src", mount / "dst"], stderr=subprocess.DEVNULL)
+    return subprocess.Popen([*MV, mount / "src", mount / "dst"], stderr=subprocess.DEVNULL)
 
 
 def crash_in_rename(mount, rule, bucket, copied):
@@ -68,7 +70,7 @@ def test_ctrl_c_stops_a_rename_and_removes_its_copies(user, uri, bucket, proxy):
 def test_ctrl_c_keeps_the_source_of_a_file_that_replaces_another(user, uri, bucket, proxy):
     mount = user.mount(uri)
     new, old = (mount / "src" / name for name in NAMES[:2])
-    with proxy.hold("CopyObject") as copy, subprocess.Popen(["mv", new, old]) as mv:
+    with proxy.hold("CopyObject") as copy, subprocess.Popen([*MV, new, old]) as mv:
         copy.wait()
         mv.send_signal(signal.SIGINT)
         assert mv.wait() == -signal.SIGINT
