@@ -96,12 +96,18 @@ impl Files {
     /// Errors: `AlreadyExists`, `ConditionFailed`, `IsDirectory`, `ReadOnly`, and `Incomplete` while a
     /// [`crate::Writer`] has the file open.
     pub async fn begin(&self, path: &GfsPath, options: Begin) -> Result<Draft> {
-        self.begin_new(path, options).await
+        self.begin_whole(path, options, Content::New).await
     }
 
-    fn begin_new<'a>(&'a self, path: &'a GfsPath, mut options: Begin) -> BoxFuture<'a, Result<Draft>> {
+    /// Starts a draft whose writer supplies all of the content.
+    fn begin_whole<'a>(
+        &'a self,
+        path: &'a GfsPath,
+        mut options: Begin,
+        content: Content,
+    ) -> BoxFuture<'a, Result<Draft>> {
         Box::pin(async move {
-            let draft = self.begin_draft(path, options.clone(), Content::New).await?;
+            let draft = self.begin_draft(path, options.clone(), content).await?;
             let defers_condition = draft.write_type == WriteType::AsyncThrough && draft.condition != Condition::Any;
             if !defers_condition || draft.entry.status.completed || !self.is_in_table_log(path).await? {
                 return Ok(draft);
@@ -109,7 +115,7 @@ impl Files {
             // Only the store can choose between this commit and one that an outside writer makes under the same name.
             draft.abort().await?;
             options.write.write_type = Some(WriteType::CacheThrough);
-            self.begin_draft(path, options, Content::New).await
+            self.begin_draft(path, options, content).await
         })
     }
 
@@ -133,7 +139,7 @@ impl Files {
     /// truncation. As after an append or a patch, the object keeps its encryption and storage class.
     #[doc(hidden)]
     pub async fn begin_edit(&self, path: &GfsPath, base: FileId, options: Begin) -> Result<Draft> {
-        self.begin_draft(path, Begin { condition: Condition::Generation(base), ..options }, Content::Edited).await
+        self.begin_whole(path, Begin { condition: Condition::Generation(base), ..options }, Content::Edited).await
     }
 
     pub(super) async fn begin_draft(&self, path: &GfsPath, options: Begin, content: Content) -> Result<Draft> {
