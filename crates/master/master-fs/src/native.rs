@@ -166,7 +166,21 @@ impl FileSystem {
         container: ContainerId,
         completion: Completion,
     ) -> Result<Option<Status>, Error> {
-        self.commit_draft_in(principal, operation, path, container, completion, CommitSession::None).await
+        self.commit_fenced_draft(principal, operation, path, container, completion, None).await
+    }
+
+    /// Like [`FileSystem::commit_draft`], but an unsealed draft is refused if the session `fence` has ended.
+    pub async fn commit_fenced_draft(
+        &self,
+        principal: &Principal,
+        operation: Option<OperationId>,
+        path: &GfsPath,
+        container: ContainerId,
+        completion: Completion,
+        fence: Option<SessionId>,
+    ) -> Result<Option<Status>, Error> {
+        let session = fence.map_or(CommitSession::None, CommitSession::Fence);
+        self.commit_draft_in(principal, operation, path, container, completion, session).await
     }
 
     /// Like [`FileSystem::commit_draft`], on behalf of a session.
