@@ -5,7 +5,7 @@ import time
 import pytest
 
 from freshness.support import names
-from stores.listings import Listed, serve
+from stores.listings import Listed, freeze, serve
 
 CURRENT = "-Dgoosefs.user.file.metadata.sync.interval=0"
 
@@ -46,7 +46,23 @@ def test_a_marker_ends_the_remembered_absence_of_a_part(start_cluster, bucket):
     assert exists(cluster, "out/b")
 
 
-def test_rewritten_files_are_rechecked_by_a_listing(start_cluster, bucket, proxy):
+def test_a_new_namespace_inherits_no_remembered_absence(start_cluster, bucket, proxy):
+    cluster = start_cluster({"goosefs.master.metadata.negative.cache.lifetime": "1h"}, prefix="first")
+    bucket.put("second/file", b"x")
+    assert not exists(cluster, "file")
+    cluster.cli("ns", "delete", "--force", "data")
+    cluster.mount("data", f"s3://{bucket.name}/second", proxy.endpoint)
+    assert exists(cluster, "file")
+
+
+def test_a_new_directory_hides_no_object_that_listings_omit(cluster, bucket, proxy):
+    with freeze(proxy, bucket):
+        bucket.put("a/b/c", b"kept")
+        assert cluster.run("fs", "mkdir", "-p", "/data/a/b/c").returncode != 0
+    assert bucket.contents() == {"a/b/c": b"kept"}
+
+
+def test_rewritten_files_take_one_listing_and_a_confirming_lookup_each(start_cluster, bucket, proxy):
     cluster = start_cluster(flags=["--freshness", "1h"])
     keys = [f"d/{number:02}" for number in range(60)]
     bucket.put_many(dict.fromkeys(keys, b"old"))

@@ -216,7 +216,10 @@ impl FileSystem {
             }
         }
         let mut known = Cow::Borrowed(resolved);
-        if absence == Absence::Presumed && pending.is_none() && resolved.missing.len() > 1 {
+        // Only a listing shows that an ancestor is missing. Where it may lag, the name itself may exist nevertheless.
+        let needs_own_lookup = kind.needs_existence
+            && self.stores.get(resolved.mount.id).is_ok_and(|store| store.capabilities().lagging_listings);
+        if absence == Absence::Presumed && pending.is_none() && resolved.missing.len() > 1 && !needs_own_lookup {
             if self.lacks_ancestor(resolved, demand).await? {
                 return Ok(());
             }

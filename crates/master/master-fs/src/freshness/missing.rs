@@ -73,8 +73,10 @@ impl FileSystem {
                 Absence::Presumed => self.shared().config.negative_cache.max(SAME_OPERATION_WINDOW),
             };
             let due = self.checks.due.read().of(resolved.last().path.as_str()).listing;
-            let is_known_missing =
-                || self.checks.missing_at(path).is_some_and(|at| at + max_age >= demand.began && Some(at) >= due);
+            let is_known_missing = || {
+                let missing_at = self.checks.missing_at(resolved.mount.id, path);
+                missing_at.is_some_and(|at| at + max_age >= demand.began && Some(at) >= due)
+            };
             let loads_ranges = self.loads_ranges();
             if is_known_missing() || (loads_ranges && self.find_by_page(resolved, demand, absence).await?) {
                 return Ok(());
@@ -119,7 +121,7 @@ impl FileSystem {
                     if missing.last().inode.extension().dropped_name
                         == resolved.last().inode.extension().dropped_name =>
                 {
-                    self.checks.record_missing(path, requested_at);
+                    self.checks.record_missing(resolved.mount.id, path, requested_at);
                 }
                 Ok(_) | Err(_) => {}
             }

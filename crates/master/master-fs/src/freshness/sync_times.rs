@@ -22,7 +22,7 @@ use std::hash::Hash;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
-use types::{GfsPath, InodeId, LogIndex, Monotonic};
+use types::{GfsPath, InodeId, LogIndex, Monotonic, MountId};
 
 /// Maximum entries in one generation of each table.
 const GENERATION_CAPACITY: usize = 200_000;
@@ -37,7 +37,8 @@ pub struct SyncTimes {
     last_ns: AtomicU64,
     listed: Table<InodeId, Ranges>,
     lookups: Table<InodeId, Monotonic>,
-    missing: Table<GfsPath, Monotonic>,
+    /// The key includes the mount, because a later one at the same path has another store.
+    missing: Table<(MountId, GfsPath), Monotonic>,
     markers: Table<InodeId, Marker>,
     /// The keys that have no inode, by directory and position.
     omitted: Table<InodeId, BTreeMap<String, Omitted>>,
@@ -82,13 +83,13 @@ impl SyncTimes {
         self.lookups.read().get(&inode).copied()
     }
 
-    pub(super) fn record_missing(&self, path: &GfsPath, at: Monotonic) {
-        *self.missing.write().entry(path.clone(), |_| 1) = at;
+    pub(super) fn record_missing(&self, mount: MountId, path: &GfsPath, at: Monotonic) {
+        *self.missing.write().entry((mount, path.clone()), |_| 1) = at;
     }
 
     /// Returns when a lookup last found that the store lacks a path.
-    pub(super) fn missing_at(&self, path: &GfsPath) -> Option<Monotonic> {
-        self.missing.read().get(path).copied()
+    pub(super) fn missing_at(&self, mount: MountId, path: &GfsPath) -> Option<Monotonic> {
+        self.missing.read().get(&(mount, path.clone())).copied()
     }
 
     pub(super) fn record_range(&self, directory: InodeId, after: &str, listed: Listed) {
