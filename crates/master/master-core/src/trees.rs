@@ -106,8 +106,8 @@ impl Core {
         if self.shared.holds_store_changes() {
             return;
         }
-        let has_caller = self.is_wanted(id);
         let is_stopped = self.is_stopped(id);
+        let is_wanted = self.has_caller(id) && !is_stopped;
         let level = self.namespace.counters().rules;
         let Some((intent, tree)) = tree_of(&self.namespace, id) else { return };
         let Some(run) = self.trees.runs.get_mut(&id).filter(|run| !run.is_busy && now.mono >= run.not_before) else {
@@ -115,7 +115,7 @@ impl Core {
         };
         let is_listing = matches!(tree.phase, TreePhase::Listing { .. });
         let is_retry = run.is_in_doubt && !is_listing;
-        if !has_caller && tree.needs_caller() && !is_retry {
+        if !is_wanted && tree.needs_caller() && !is_retry {
             if is_stopped || now.mono - *run.without_caller_since.get_or_insert(now.mono) >= CALLER_GRACE {
                 let step = run.last_copies.take().unwrap_or(TreeStep::Stop);
                 let failure = if is_stopped { stopped_by_caller(level) } else { caller_disconnected() };
@@ -151,7 +151,7 @@ impl Core {
         match page {
             Ok(page) => {
                 let Intent { mount, operation, .. } = *intent;
-                let task = TreeTask { mount, tree: tree.clone(), operation, page, is_retry, has_caller };
+                let task = TreeTask { mount, tree: tree.clone(), operation, page, is_retry, has_caller: is_wanted };
                 let task = self.start_ufs_task(UfsTask::Tree(Box::new(task)));
                 self.trees.tasks.insert(task, id);
                 self.trees.runs.entry(id).or_default().is_busy = true;
@@ -195,7 +195,7 @@ impl Core {
     }
 
     pub(super) fn tree_task_done(&mut self, now: Now, id: IntentId, result: Result<TaskOutput, TaskError>) {
-        let has_caller = self.is_wanted(id);
+        let is_wanted = self.is_wanted(id);
         let level = self.namespace.counters().rules;
         let commits_unwanted = matches!(&result, Ok(TaskOutput::Tree(step, _)) if self.commits_unwanted(id, step));
         let Some(run) = self.trees.runs.get_mut(&id) else { return };
@@ -204,7 +204,7 @@ impl Core {
         match result {
             // The caller's request may have returned before the store produced this listing, so the listing is
             // discarded.
-            Ok(TaskOutput::Tree(TreeStep::Listed { .. }, _)) if !has_caller => {}
+            Ok(TaskOutput::Tree(TreeStep::Listed { .. }, _)) if !is_wanted => {}
             Ok(TaskOutput::Tree(step, _)) if commits_unwanted => run.last_copies = Some(step),
             Ok(TaskOutput::Tree(step, error)) => {
                 run.is_in_doubt = error.as_ref().is_some_and(TaskError::is_transient);
