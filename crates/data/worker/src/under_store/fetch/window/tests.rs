@@ -106,10 +106,12 @@ async fn a_reader_that_leaves_cancels_its_prefetches() {
 #[tokio::test]
 async fn a_seek_collapses_the_window() {
     let file = ColdFile::new(LENGTH - 1, u64::MAX, |_| {}).await;
-    file.read(stream(0), RANGE_BYTES).await;
+    let read = file.read(stream(0), RANGE_BYTES).await;
+    // A prefetch that has not begun when its reader leaves sends no request.
+    eventually_async(TIMEOUT, || async { file.parts.metrics.fetches.get() > 2 }).await;
+    drop(read);
     file.expect_in_flight(0).await;
     let before = file.parts.metrics.fetches.get();
-    assert!(before > 2, "{before} requests");
     file.read(ReadSpec { offset: 32 * MIB, ..stream(0) }, MIB).await;
     file.expect_in_flight(0).await;
     assert_eq!(file.parts.metrics.fetches.get(), before + 1);
