@@ -18,6 +18,8 @@ usage: ./x COMMAND [ARGUMENT...]
   wheel    build the Python package, and print the path of its wheel
   package  build a tarball, a .deb, the wheels and the Helm chart's archive, and print their paths
   image    build the container image as an OCI archive, and print its path
+  docs     build the manual as a searchable site, and print the path of its first page
+           `--serve` then serves it on 127.0.0.1:8000, which its search needs; `--port N` and `--out DIR` change the defaults
   lint     run rustfmt, clippy, Checkstyle, ShellCheck, ruff, mypy and tidy, and check the shards and the shipped features
   cargo    run cargo with the same RocksDB and target directory as `./x test`
   clean    delete all build output and cached tools
@@ -348,6 +350,54 @@ prepare() {
   esac
 }
 
+# --- The manual's site ------------------------------------------------------------------------------------------------
+
+# Installs MkDocs, and prints the Python that has it.
+mkdocs_python() (
+  pins=tests/python/requirements/mkdocs.txt
+  python3 -c 'import ensurepip, venv' 2>/dev/null || die "the site needs Python 3 with venv; on Debian, install python3-venv"
+  venv=$cache/mkdocs-$({ python3 --version; cat "$pins"; } | cksum | cut -d' ' -f1)
+  mkdir -p "$cache"
+  exec 9>"$cache/mkdocs.lock"
+  flock 9
+  if [ ! -f "$venv/complete" ]; then
+    say "installing MkDocs into $venv"
+    python3 -m venv --clear "$venv" || exit
+    "$venv/bin/python" -m pip install --quiet --disable-pip-version-check --no-input -r "$pins" </dev/null >&2 ||
+      die "could not install the packages in $pins; see the error above"
+    touch "$venv/complete"
+  fi
+  printf '%s\n' "$venv/bin/python"
+)
+
+build_site() {
+  out=$cache/site port=8000 serve=''
+  while [ $# -gt 0 ]; do
+    case $1 in
+      --serve) serve=yes ;;
+      --out) out=${2:?--out needs a directory}; shift ;;
+      --port) port=${2:?--port needs a number} serve=yes; shift ;;
+      -h | --help) usage; return ;;
+      *) die "docs does not take '$1'; see ./x help" ;;
+    esac
+    shift
+  done
+  out=$(realpath -m -- "$out")
+  case $out/ in "$(pwd -P)"/*) die "$out is in the checkout; choose a directory outside it" ;; esac
+  # MkDocs empties the directory, but keeps hidden files.
+  if [ ! -f "$out/.goosefs-site" ] && [ -n "$(ls -A "$out" 2>/dev/null)" ]; then
+    die "$out is not empty, and the site would replace its files; choose another directory"
+  fi
+  python=$(mkdocs_python)
+  mkdir -p "$out"
+  touch "$out/.goosefs-site"
+  # The variable hides the theme's notice about its successor.
+  NO_MKDOCS_2_WARNING=1 "$python" -B -m mkdocs build --site-dir "$out" </dev/null >&2 ||
+    die "the site could not be built; see the messages above"
+  printf '%s\n' "$out/index.html"
+  [ -z "$serve" ] || exec "$python" -u -m http.server --bind 127.0.0.1 --directory "$out" "$port"
+}
+
 # --- Commands ---------------------------------------------------------------------------------------------------------
 
 # Enables the features of the workspace's test build, so that nothing is compiled twice. These packages have no examples:
@@ -525,6 +575,9 @@ case $command in
     profile=${BUILD_PROFILE:-dist}
     prepare_machine wheel
     build_wheel
+    ;;
+  docs)
+    build_site "$@"
     ;;
   prepare)
     prepare "$*"
