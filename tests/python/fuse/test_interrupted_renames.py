@@ -130,7 +130,9 @@ def test_a_read_only_mount_shows_both_names_and_leaves_the_rename(user, uri, buc
     if not is_committed:
         # The read-only mount has shown a whole source, so the target may go.
         assert 'stops it and keeps "src"' in mount.output
+        assert (mount / "dst").exists() == bool(names(bucket, "dst/"))
         subprocess.run(["rm", "-rf", mount / "dst"], check=True)
+        assert names(bucket, "dst/") == []
         assert names(bucket, "src/") == sorted(os.listdir(mount / "src")) == NAMES
         return
     assert 'so keep "dst"' in mount.output

@@ -139,6 +139,7 @@ impl PrivateCluster {
         Box::pin(recovery::run(&self.state, &self.store, &fs)).await;
         // With a live worker, a change of the namespace would wait for two heartbeats.
         Box::pin(self.store.attach(&fs)).await?;
+        unfinished::wait_for_stops(master).await?;
 
         state::create_private(&self.cache)?;
         let summary = self.summary(&point.path, &config);

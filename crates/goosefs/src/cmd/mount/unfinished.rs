@@ -7,13 +7,17 @@
 use super::state::{self, State};
 use super::store::Store;
 use super::{cache, recovery};
-use ::master::{MasterConfig, UnfinishedChange};
+use ::master::{Master, MasterConfig, UnfinishedChange};
 use anyhow::Context as _;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use types::GfsPath;
 
 pub const ABANDONED: &str = "it is unfinished, and waits for the next writable mount";
+/// A rename with many copies takes longer to stop, and continues to do so after the mount is ready.
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Returns a line for the user about each rename and delete.
 pub fn notices(changes: &[UnfinishedChange], store: &Store) -> String {
@@ -40,6 +44,20 @@ pub fn notices(changes: &[UnfinishedChange], store: &Store) -> String {
         notices.push_str("This mount shows the store as it is, and has a temporary cache.\n");
     }
     notices
+}
+
+/// Waits until the uncommitted renames have stopped. Their targets look absent until then, and would appear under the
+/// hands of a user who is tidying up.
+pub async fn wait_for_stops(master: &Master) -> anyhow::Result<()> {
+    let is_stopping =
+        |change: &UnfinishedChange| matches!(change, UnfinishedChange::Rename { is_committed: false, .. });
+    let all_stopped = async {
+        while master.unfinished_changes().await?.iter().any(is_stopping) {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    };
+    tokio::time::timeout(STOP_TIMEOUT, all_stopped).await.unwrap_or(Ok(()))
 }
 
 /// The directories of the copy that a read-only mount may run on.
