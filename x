@@ -81,6 +81,7 @@ missing_packages() {
   fi
   if [ "$1" = fuse ]; then
     command -v fusermount3 >/dev/null || echo fuse3
+    command -v bindfs >/dev/null || echo bindfs
     command -v rsync >/dev/null || echo rsync
     command -v setfacl >/dev/null || echo acl
   fi

@@ -66,6 +66,9 @@ pub struct Cli {
     /// Override a setting; may be repeated and placed anywhere
     #[arg(short = 'D', value_name = "KEY=VALUE", value_parser = parse_key_value)]
     define: Vec<(String, String)>,
+    /// Use the cluster behind the mount at this local directory, such as that of a mounted bucket
+    #[arg(long, value_name = "DIR")]
+    mount: Option<PathBuf>,
     #[command(subcommand)]
     command: Command,
 }
@@ -192,7 +195,10 @@ impl Cli {
             Command::Docs(args) => return docs::run(&args),
             _ => {}
         }
-        let settings = Settings::load(&Inputs::of_process(self.define))?;
+        let mut settings = Settings::load(&Inputs::of_process(self.define))?;
+        if let Some(directory) = &self.mount {
+            settings = place::mount_at(directory, &settings)?.settings;
+        }
         match self.command {
             Command::GetConf(args) => get_conf::run(&args, &settings),
             Command::ReadJournal(args) => read_journal::run(&args, &settings),
@@ -200,12 +206,12 @@ impl Cli {
             Command::RunUfsTests(args) => with_client(settings, async |_| Box::pin(ufs_tests::run(args)).await),
             Command::ValidateConf(_) => validate::run_conf(&settings),
             Command::ValidateEnv(args) => validate::run_env(&args, &settings),
-            Command::RunTests(args) => with_client(settings, async |context| run_tests::run(&args, &context).await),
+            Command::RunTests(args) => with_client(settings, async |context| run_tests::run(args, &context).await),
             Command::CollectInfo(args) => {
                 with_client(settings, async |context| collect_info::run(&args, &context).await)
             }
             Command::Doctor(args) => {
-                with_client(settings, async |context| Box::pin(fsadmin::doctor::run_at(&args, &context)).await)
+                with_client(settings, async |context| Box::pin(fsadmin::doctor::run_at(args, &context)).await)
             }
             Command::Master(args) => master::run(args, settings),
             Command::Worker(args) => worker::run(args, settings),
@@ -282,6 +288,7 @@ impl Context {
     ///
     /// Errors: the paths of this or an earlier call belong to different clusters.
     pub async fn connect_at(&self, paths: &[&PathArg]) -> anyhow::Result<FileSystem> {
+        assert!(paths.iter().all(|path| path.place.is_none()), "the command has not translated its paths");
         let connect = async || {
             let security = crate::settings::tls::start(&self.settings, rpc::security::Role::User)?;
             Box::pin(target::connect(&self.settings, &security, paths)).await
@@ -293,17 +300,19 @@ impl Context {
 }
 
 /// A path inside GooseFS: `/a/b`, or `gfs://host:9200/a/b`.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Debug)]
 pub struct PathArg {
     pub masters: Vec<(String, u16)>,
     pub path: GfsPath,
     /// Restricts wildcard matches to directories.
     pub trailing_slash: bool,
+    /// What the user has named instead, until [`place::translate`] has found its path.
+    place: Option<Box<place::Place>>,
 }
 
 impl From<GfsPath> for PathArg {
     fn from(path: GfsPath) -> PathArg {
-        PathArg { masters: Vec::new(), path, trailing_slash: false }
+        PathArg { masters: Vec::new(), path, trailing_slash: false, place: None }
     }
 }
 
@@ -329,6 +338,7 @@ impl std::str::FromStr for PathArg {
             masters,
             path: GfsPath::parse(path).map_err(|e| e.to_string())?,
             trailing_slash: path.ends_with('/'),
+            place: None,
         })
     }
 }
@@ -344,8 +354,8 @@ fn parse_key_value(text: &str) -> Result<(String, String), String> {
 const SINGLE_DASH_OPTIONS: [&str; 8] =
     ["-address", "-all", "-apply", "-dryrun", "-ignoreCap", "-live", "-lost", "-set"];
 
-/// Rewrites the arguments for clap: moves all `-D` settings to the front, and adds a second dash to single-dash long
-/// options.
+/// Rewrites the arguments for clap: moves all `-D` settings to the front, adds a second dash to single-dash long
+/// options, and turns the mount options that stand for flags into those.
 pub fn normalize_arguments(mut args: impl Iterator<Item = OsString>) -> impl Iterator<Item = OsString> {
     let program: Vec<OsString> = args.next().into_iter().collect();
     let (mut definitions, mut rest) = (Vec::new(), Vec::new());
@@ -360,6 +370,9 @@ pub fn normalize_arguments(mut args: impl Iterator<Item = OsString>) -> impl Ite
             Some(text) if SINGLE_DASH_OPTIONS.contains(&text) => rest.push(format!("-{text}").into()),
             Some(_) | None => rest.push(argument),
         }
+    }
+    if rest.first().is_some_and(|command| command == "mount") {
+        rest = mount::flags::from_options(rest);
     }
     program.into_iter().chain(definitions).chain(rest)
 }

@@ -1,16 +1,17 @@
-//! Printing that survives a full or closed standard output or standard error.
+//! Printing that survives a full or closed standard output or standard error, and keeps names from controlling a terminal.
 //!
 //! The standard macros panic then, which would end a server, or a command in the middle of its work. The macros here
 //! replace them throughout this crate. A command fails at its end if its output was lost.
 
 use std::fmt::Arguments;
-use std::io::{self, Write};
-use std::sync::OnceLock;
+use std::io::{self, IsTerminal, Stdout, Write};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{LazyLock, OnceLock};
 
 /// The first failure to write standard output.
 static OUTPUT_ERROR: OnceLock<io::Error> = OnceLock::new();
 static IS_OUTPUT_OPTIONAL: AtomicBool = AtomicBool::new(false);
+static IS_OUTPUT_TERMINAL: LazyLock<bool> = LazyLock::new(|| io::stdout().is_terminal());
 
 macro_rules! print {
     ($($argument:tt)*) => { $crate::streams::write_output(format_args!($($argument)*)) };
@@ -30,15 +31,48 @@ macro_rules! eprintln {
     ($($argument:tt)*) => { eprint!("{}\n", format_args!($($argument)*)) };
 }
 
+/// A stream of text. On a terminal, it escapes all control characters but line breaks and tabs.
+pub struct TextStream<W> {
+    stream: W,
+    is_terminal: bool,
+}
+
+impl<W: Write> Write for TextStream<W> {
+    fn write(&mut self, text: &[u8]) -> io::Result<usize> {
+        if !self.is_terminal {
+            return self.stream.write(text);
+        }
+        for part in String::from_utf8_lossy(text).split_inclusive(['\n', '\t']) {
+            let (content, separator) = part.split_at(part.trim_end_matches(['\n', '\t']).len());
+            write!(self.stream, "{}{separator}", types::printable(content))?;
+        }
+        Ok(text.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.stream.flush()
+    }
+}
+
+/// Returns standard output for anything but the content of files.
+pub fn stdout() -> TextStream<Stdout> {
+    TextStream { stream: io::stdout(), is_terminal: *IS_OUTPUT_TERMINAL }
+}
+
+/// Returns a line of a listing. On a terminal, a line break within a name must not look like another entry.
+pub fn one_line(line: String) -> String {
+    if *IS_OUTPUT_TERMINAL { types::printable(&line) } else { line }
+}
+
 pub fn write_output(text: Arguments<'_>) {
-    if let Err(error) = io::stdout().write_fmt(text) {
+    if let Err(error) = stdout().write_fmt(text) {
         OUTPUT_ERROR.get_or_init(|| error);
     }
 }
 
 pub fn write_error(text: Arguments<'_>) {
     // There is no other place to report a failure.
-    io::stderr().write_fmt(text).ok();
+    TextStream { stream: io::stderr(), is_terminal: io::stderr().is_terminal() }.write_fmt(text).ok();
 }
 
 /// Keeps lost output from changing the exit status. A server's output is only a notice.

@@ -73,6 +73,25 @@ def test_a_cache_that_is_too_small(start_cluster, bucket, count):
     assert "with 2 times the capacity" in cluster.cli("fsadmin", "report", "cache")
 
 
+def test_a_cache_share_that_is_too_small(start_cluster, bucket, proxy):
+    cluster = start_cluster({QUOTA: "100MB"})
+    cluster.cli("ns", "setCacheShare", "--max", "5", "data")
+    paths = upload(bucket, 15, MIB)
+    fs = cluster.client()
+    read_all(fs, paths * 12)
+    found = diagnosis(cluster, "cache-share")
+    assert "may use 5% of the cache" in found["evidence"]
+    follow(cluster, found)
+
+    def is_cached():
+        proxy.clear()
+        read_all(fs, paths)
+        return not proxy.requests("GetObject")
+
+    eventually(is_cached)
+    assert advice(cluster) == []
+
+
 @pytest.mark.parametrize("flags", [("--freshness", "20ms"), ("--rPolicy", "5")])
 def test_reads_that_wait_for_rechecks(start_cluster, bucket, proxy, flags):
     cluster = start_cluster(flags=flags)

@@ -1,5 +1,6 @@
 """Each zone caches for itself. The links' counters and the store's log are the judges."""
 
+import contextlib
 import getpass
 import sys
 
@@ -122,6 +123,36 @@ def test_warming_fills_the_readers_zone_although_another_has_the_files(region):
     check(b, dict(list(files.items())[:49:-1]))
     await_copies(region, ["small/000", "small/049"], "ab")
     eventually(lambda: b"/data/small -> b" in b.run("job", "ls"))
+
+
+def test_a_load_through_a_mount_fills_the_mounts_zone(region):
+    b = region.zones[1]
+    files = put_files(region, "by-mount", 12, MIB)
+    with mounted(b) as path:
+        b.run("fs", "load", "-Dgoosefs.zone=", f"file://{path}/by-mount")
+    await_copies(region, files, "b")
+
+
+def test_a_changed_object_is_no_outage_of_the_store(region):
+    a, b, _ = region.zones
+    changed = put_files(region, "changed", 1, 4 * MIB)
+    others = put_files(region, "unchanged", 4, 4 * MIB)
+    check(a, changed | others)
+    await_copies(region, changed | others, "a")
+    with mounted(b) as path:
+        [key] = changed
+        with open(path / key, "rb") as file:
+            region.bucket.put(key, b"new")
+            with contextlib.suppress(OSError):
+                file.read()
+        assert {key: (path / key).read_bytes() for key in others} == others
+    assert fetched_bytes(b, "unchanged") >= 16 * MIB
+
+
+def test_the_doctor_warns_of_a_zone_without_workers(region):
+    a = region.zones[0]
+    assert b"client's zone" not in a.run("doctor")
+    assert b"the workers are in a, b, c" in a.run("doctor", "-Dgoosefs.zone=aa")
 
 
 def test_bad_zones_are_refused_by_name(region):

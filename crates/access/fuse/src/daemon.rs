@@ -87,6 +87,9 @@ pub async fn serve(mut config: Config, security: Security) -> Result<(), Error> 
         Box::pin(vfs.current_session()).await.ok();
     }
     nix::unistd::dup2_stderr(io::stdout()).map_err(|errno| system(errno.into()))?;
+    if !vfs.kernel.can_resend() {
+        tracing::info!("this kernel cannot resend requests, so those that a crash of the daemon interrupts get EIO");
+    }
     channel.send(Message::Serving).map_err(system)?;
 
     // Only the supervisor's exit ends this, because it sends nothing after the start.

@@ -15,9 +15,9 @@ pub enum Error {
     Device(io::Error),
     #[error("cannot mount at {path}: {source}; choose an existing directory that you can write to")]
     MountPoint { path: PathBuf, source: io::Error },
-    #[error("{0} is a stale mount point, because its daemon has exited; run `goosefs fuse umount {0}`")]
+    #[error("{0} is a stale mount point, because its daemon has exited; run `goosefs fuse umount {word}`", word = types::shell_word(.0))]
     Stale(PathBuf),
-    #[error("{0} is already mounted; run `goosefs fuse umount {0}` or choose another directory")]
+    #[error("{0} is already mounted; run `goosefs fuse umount {word}` or choose another directory", word = types::shell_word(.0))]
     AlreadyMounted(PathBuf),
     #[error("{0} is not a GooseFS mount point; `goosefs fuse stat` lists them")]
     NotMounted(PathBuf),

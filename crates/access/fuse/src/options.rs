@@ -2,10 +2,12 @@
 
 use crate::Error;
 use crate::budget::REQUEST_BYTES;
+use client::FileStatus;
 use client::files::Entry;
 use fuser::{MountOption, SessionACL};
 use std::str::FromStr;
 use std::time::Duration;
+use types::Mode;
 
 /// Options that are meant for mount(8), or that ask for the mount's only behaviour. `mount.fuse3` adds `dev` and
 /// `suid` by itself, but a mount is always `nodev,nosuid`.
@@ -36,6 +38,9 @@ pub struct Options {
     /// The owner and group with which all files are shown.
     pub(crate) uid: Option<u32>,
     pub(crate) gid: Option<u32>,
+    /// The modes with which all files and all directories are shown.
+    file_mode: Option<Mode>,
+    directory_mode: Option<Mode>,
     attr_timeout: Option<Duration>,
     entry_timeout: Option<Duration>,
     pub(crate) max_readahead: u32,
@@ -61,6 +66,8 @@ impl FromStr for Options {
             return Err(Error::Option { option: "passthrough".into(), problem: "needs a read-only mount; add ro" });
         }
         options.default_permissions |= options.acl != SessionACL::Owner && !options.any_user;
+        // Only the kernel knows the modes that replace the stored ones.
+        options.default_permissions |= options.replaces_modes() && !options.any_user;
         Ok(options)
     }
 }
@@ -94,7 +101,15 @@ impl Options {
         let seconds = value.parse().ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
         let seconds = seconds.ok_or("needs a number of seconds, such as 60 or 0.5");
         let id = value.parse().ok().filter(|id| *id != u32::MAX).ok_or("needs a numeric id, such as 1000");
+        let bits = u16::from_str_radix(value, 8).ok().filter(|bits| *bits <= 0o777);
+        let bits = bits.ok_or("needs an octal number up to 777");
         match name {
+            "file_mode" => self.file_mode = Some(Mode::new(bits?)),
+            "dir_mode" => self.directory_mode = Some(Mode::new(bits?)),
+            "umask" => {
+                self.file_mode = Some(Mode::new(0o777 & !bits?));
+                self.directory_mode = self.file_mode;
+            }
             "attr_timeout" => self.attr_timeout = Some(seconds?),
             "entry_timeout" => self.entry_timeout = Some(seconds?),
             "uid" => self.uid = Some(id?),
@@ -108,6 +123,10 @@ impl Options {
             _ => return Err(UNKNOWN),
         }
         Ok(())
+    }
+
+    pub fn is_read_only(&self) -> bool {
+        self.read_only
     }
 
     /// Returns how long the attributes of an entry are cached.
@@ -131,7 +150,16 @@ impl Options {
 
     /// Returns whether all callers act as the mount's own user.
     pub(crate) fn has_one_user(&self) -> bool {
-        self.any_user || self.uid.or(self.gid).is_some()
+        self.any_user || self.uid.or(self.gid).is_some() || self.replaces_modes()
+    }
+
+    fn replaces_modes(&self) -> bool {
+        self.file_mode.or(self.directory_mode).is_some()
+    }
+
+    pub(crate) fn shown_mode(&self, status: &FileStatus) -> Mode {
+        let replacement = if status.folder { self.directory_mode } else { self.file_mode };
+        replacement.filter(|_| status.symlink.is_none()).unwrap_or(status.mode)
     }
 
     /// Returns whether the stored owner and group affect neither what a caller sees nor which callers have access.
@@ -168,9 +196,16 @@ mod tests {
 
     #[test]
     fn an_invalid_option_is_named() {
-        for option in
-            ["allow_others", "attr_timeout=-1", "entry_timeout=nan", "max_read=1M", "ro=1", "uid=ann", "passthrough"]
-        {
+        for option in [
+            "allow_others",
+            "attr_timeout=-1",
+            "entry_timeout=nan",
+            "max_read=1M",
+            "ro=1",
+            "uid=ann",
+            "umask=9",
+            "passthrough",
+        ] {
             assert!(option.parse::<Options>().unwrap_err().to_string().contains(option));
         }
     }

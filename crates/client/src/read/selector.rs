@@ -29,7 +29,7 @@ use std::pin::pin;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 use tonic::Status;
-use types::ErrorKind;
+use types::{ErrorKind, Reason};
 
 /// The source selection for one kind of read of a file. The caller holds the current source between chunks.
 pub(super) struct Selector<'a> {
@@ -138,7 +138,9 @@ impl<'a> Selector<'a> {
                 }
             }
             self.file.fs.shared.workers.record_failure(&source.worker, source.stream.connection(), &status);
-            if rpc::is_server_response(&status) && error.kind().is_transient() {
+            // A store that reports a changed object is working.
+            let has_changed = rpc::reason_of(&status) == Reason::Stale;
+            if rpc::is_server_response(&status) && error.kind().is_transient() && !has_changed {
                 self.prefer_foreign_copies(&source.worker, &mut source.alternatives, part);
             }
             current = self.open_first(part, source.alternatives, Some(error)).await;

@@ -4,8 +4,10 @@
 //! faults, use [`commit`]. All functions block. This is separate from `types` so that the pure crates have no file IO.
 
 mod private;
+mod small;
 
 pub use private::{make_private, open_private_log};
+pub use small::{SMALL_FILE_BYTES_MAX, read_small, read_small_text};
 
 use std::fs::{self, File};
 use std::io::{self, Write};

@@ -125,7 +125,7 @@ fn signing_key(value: Value) -> Option<Key> {
 }
 
 fn read(file: &Path) -> Result<String, Error> {
-    std::fs::read_to_string(file).map_err(|error| Error::Source(format!("cannot read {}: {error}", file.display())))
+    durable::read_small_text(file).map_err(|error| Error::Source(format!("cannot read {}: {error}", file.display())))
 }
 
 fn failure(error: impl std::error::Error) -> Error {

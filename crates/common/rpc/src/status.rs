@@ -35,10 +35,12 @@ pub fn decode_response<M: Unary>(response: Bytes) -> Result<M::Answer, Status> {
         .map_err(|error| status(ErrorKind::Internal, format!("cannot decode the response to {}: {error}", M::PATH)))
 }
 
+/// Removes the middle of a long message. That is usually a part of a path, and the reason follows it.
 fn truncate_message(mut message: String) -> String {
     if message.len() > MAX_STATUS_BYTES {
-        message.truncate(message.floor_char_boundary(MAX_STATUS_BYTES - '…'.len_utf8()));
-        message.push('…');
+        let kept_bytes = (MAX_STATUS_BYTES - '…'.len_utf8()) / 2;
+        let middle = message.floor_char_boundary(kept_bytes)..message.ceil_char_boundary(message.len() - kept_bytes);
+        message.replace_range(middle, "…");
     }
     message
 }
@@ -157,7 +159,9 @@ mod tests {
     fn long_message_is_truncated_at_a_character_boundary() {
         let long = status(ErrorKind::Invalid, "ü".repeat(100_000));
         assert!(long.message().len() <= MAX_STATUS_BYTES);
-        assert!(long.message().ends_with("ü…"));
+        assert!(long.message().contains("ü…ü"));
+        let refusal = status(ErrorKind::Invalid, format!("{}: the reason", "/a".repeat(2048)));
+        assert!(refusal.message().ends_with("/a: the reason"));
         assert_eq!(status(ErrorKind::Invalid, "short").message(), "short");
     }
 }

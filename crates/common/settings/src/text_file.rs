@@ -1,11 +1,10 @@
 //! Reads text files that users write, in the encodings and line endings that editors produce.
 
-use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::path::Path;
 
 /// The maximum size of a configuration file, such as the site file.
-pub const CONFIG_BYTES_MAX: u64 = 1 << 20;
+pub const CONFIG_BYTES_MAX: u64 = durable::SMALL_FILE_BYTES_MAX;
 /// The maximum size of a file that lists paths.
 pub const LIST_BYTES_MAX: u64 = 16 << 20;
 
@@ -16,13 +15,7 @@ pub const LIST_BYTES_MAX: u64 = 16 << 20;
 ///
 /// Errors: `FileTooLarge` after `bytes_max` bytes, so an endless device or pipe is refused too.
 pub fn read(path: &Path, bytes_max: u64) -> io::Result<String> {
-    let mut bytes = Vec::new();
-    File::open(path)?.take(bytes_max + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > bytes_max {
-        let reason = format!("it is larger than the limit of {} MiB", bytes_max >> 20);
-        return Err(io::Error::new(io::ErrorKind::FileTooLarge, reason));
-    }
-    decode(&bytes)
+    decode(&durable::read_small(path, bytes_max)?)
         .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "unsupported text encoding (save the file as UTF-8)"))
 }
 

@@ -153,8 +153,8 @@ fn number_and_unit(text: &str) -> Option<(f64, String)> {
     Some((number, text[end..].trim().to_ascii_lowercase()))
 }
 
-/// Parses a size in bytes. Units have base 1024, so `KB`, `KiB` and `K` are equivalent. Returns `None` if `text` is not
-/// a size or exceeds 2⁶³ − 1.
+/// Parses a size in bytes. Units have base 1024, so `KB`, `KiB`, `Ki` and `K` are equivalent. Returns `None` if `text`
+/// is not a size or exceeds 2⁶³ − 1.
 pub fn bytes(text: &str) -> Option<u64> {
     if let Ok(whole) = text.parse::<u64>() {
         return (whole <= i64::MAX.cast_unsigned()).then_some(whole);
@@ -162,11 +162,11 @@ pub fn bytes(text: &str) -> Option<u64> {
     let (number, unit) = number_and_unit(text)?;
     let shift = match unit.as_str() {
         "" | "b" => 0,
-        "k" | "kb" | "kib" => 10,
-        "m" | "mb" | "mib" => 20,
-        "g" | "gb" | "gib" => 30,
-        "t" | "tb" | "tib" => 40,
-        "p" | "pb" | "pib" => 50,
+        "k" | "kb" | "ki" | "kib" => 10,
+        "m" | "mb" | "mi" | "mib" => 20,
+        "g" | "gb" | "gi" | "gib" => 30,
+        "t" | "tb" | "ti" | "tib" => 40,
+        "p" | "pb" | "pi" | "pib" => 50,
         _ => return None,
     };
     let bytes = number * f64::from(1_u32 << (shift % 30)) * if shift >= 30 { 1_073_741_824.0 } else { 1.0 };
@@ -175,11 +175,24 @@ pub fn bytes(text: &str) -> Option<u64> {
     (bytes < 9.2e18).then_some(bytes as u64)
 }
 
-/// Parses a duration. Returns `Some(None)` for -1, which disables a setting, and `None` if `text` is not a duration.
+/// Parses a duration, which may have several parts, as `1h30m` has. Returns `Some(None)` for -1, which disables a
+/// setting, and `None` if `text` is not a duration.
 pub fn duration(text: &str) -> Option<Option<Duration>> {
     if text == "-1" {
         return Some(None);
     }
+    let is_same_part = |left: &u8, right: &u8| !(left.is_ascii_alphabetic() && right.is_ascii_digit());
+    let parts: Vec<&[u8]> = text.as_bytes().chunk_by(is_same_part).collect();
+    // The last number of `1h30` is not meant as milliseconds.
+    if text.is_empty() || (parts.len() > 1 && !text.ends_with(char::is_alphabetic)) {
+        return None;
+    }
+    let ms: f64 = parts.into_iter().map(|part| milliseconds(str::from_utf8(part).ok()?)).sum::<Option<_>>()?;
+    // The result is limited to about a thousand years, so the conversion cannot panic.
+    (ms <= 3.2e13).then(|| Some(Duration::from_secs_f64(ms / 1000.0)))
+}
+
+fn milliseconds(text: &str) -> Option<f64> {
     let (number, unit) = number_and_unit(text)?;
     let unit_ms = match unit.as_str() {
         "" | "ms" | "millisecond" | "milliseconds" => 1.0,
@@ -189,9 +202,7 @@ pub fn duration(text: &str) -> Option<Option<Duration>> {
         "d" | "day" | "days" => 86_400_000.0,
         _ => return None,
     };
-    // The result is limited to about a thousand years, so the conversion cannot panic.
-    let ms = number * unit_ms;
-    (ms <= 3.2e13).then(|| Some(Duration::from_secs_f64(ms / 1000.0)))
+    Some(number * unit_ms)
 }
 
 /// Parses `host:port`, with `[...]` around an IPv6 host. Returns `None` if the host or the port is missing or invalid.
@@ -249,6 +260,14 @@ impl fmt::Display for Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_spellings_of_kubernetes_and_rclone_are_accepted() {
+        assert_eq!(bytes("10Gi"), Some(10 << 30));
+        assert_eq!(duration("1h30m"), duration("90min"));
+        assert_eq!(duration("5m0s"), Some(Some(Duration::from_secs(300))));
+        assert_eq!(duration("1h30"), None);
+    }
 
     #[test]
     fn sizes_use_base_1024() {

@@ -53,10 +53,10 @@ pub use id::{
     Attempt, BlockId, ClusterId, ContainerId, DirIndex, FileId, Incarnation, InodeId, IntentId, LoadId, LogIndex,
     MountId, OperationId, Ordinal, SessionEpoch, Term, WorkerId,
 };
-pub use path::{GfsPath, MAX_DEPTH, MAX_NAME_BYTES, MAX_PATH_BYTES, Name, PathError};
+pub use path::{GfsPath, JOB_PATHS_MAX, MAX_DEPTH, MAX_NAME_BYTES, MAX_PATH_BYTES, Name, PathError};
 pub use policy::{CachePolicy, CacheShare, ChecksumKind, LoadMetadata, PersistenceState, ReadPolicy, WriteType};
 pub use principal::{Mode, Principal, Proof, Right};
-pub use printable::printable;
+pub use printable::{printable, shell_word};
 pub use quirk::{Quirk, Quirks};
 pub use rate::{Pacer, RateKind};
 pub use reason::Reason;

@@ -8,6 +8,8 @@ use std::{fmt, iter};
 pub const MAX_NAME_BYTES: usize = 255;
 /// The maximum length of a path in bytes, including slashes.
 pub const MAX_PATH_BYTES: usize = 4096;
+/// The most paths that one job takes.
+pub const JOB_PATHS_MAX: usize = 50_000;
 /// The maximum number of names in a path.
 pub const MAX_DEPTH: usize = 256;
 

@@ -114,6 +114,7 @@ struct Bucket {
     transport: Arc<dyn network::Transport>,
     meter: metered::MeterSlot,
     key_source: credential::KeySource,
+    region: Option<sign::Region>,
     redactor: Redactor,
     classes: storage_class::StorageClasses,
 }
@@ -129,6 +130,7 @@ impl ObjectStore {
         let options = signed.options.clone();
         let may_list_folders = matches!(signed.signer, sign::Signer::Google(_)).into();
         let key_source = signed.signer.key_source();
+        let region = signed.signer.s3_region().cloned();
         let meter = metered::MeterSlot::default();
         let observed = Arc::new(observed::Observed(signed.network));
         let network = Arc::new(metered::Metered { network: observed, meter: meter.clone() });
@@ -156,6 +158,7 @@ impl ObjectStore {
             transport,
             meter,
             key_source,
+            region,
             redactor,
             classes: storage_class::StorageClasses::new(provider),
         };
@@ -174,6 +177,11 @@ impl ObjectStore {
     /// Describes where the credential comes from. Returns `None` until a provider has given one.
     pub(crate) fn credential_source(&self) -> Option<String> {
         self.bucket.key_source.get().cloned()
+    }
+
+    /// Returns the region for which S3 requests are signed, after any correction by the store.
+    pub(crate) fn region(&self) -> Option<String> {
+        self.bucket.region.as_ref().map(sign::Region::current)
     }
 }
 

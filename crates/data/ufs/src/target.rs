@@ -52,6 +52,18 @@ impl StoreTarget {
         Ok(StoreTarget { uri: uri.to_owned(), endpoint, properties: properties.clone(), secrets: secrets.clone() })
     }
 
+    /// Returns the same S3 store with another region. A store at one of Amazon's regional endpoints stays as it is,
+    /// because its requests are moved only while the configured region is that of the endpoint.
+    pub fn in_region(&self, region: &str) -> Result<StoreTarget, UfsError> {
+        let uri = StoreUri::parse(&self.uri)?;
+        let given = Properties::check(&uri, &self.properties, &self.secrets)?;
+        let mut properties = self.properties.clone();
+        properties.insert(given.name(Setting::Region).to_owned(), region.to_owned());
+        let moved = StoreTarget::existing(&self.uri, &properties, &self.secrets)?;
+        let is_at_amazon = self.endpoint.as_ref().is_some_and(|endpoint| endpoint.contains(".amazonaws.com"));
+        Ok(if is_at_amazon && moved.endpoint == self.endpoint { self.clone() } else { moved })
+    }
+
     /// Returns the endpoint that this process's AWS settings name, if they would apply to a mount without a key.
     pub fn ambient_endpoint(uri: &str, properties: &BTreeMap<String, String>) -> Option<String> {
         let uri = StoreUri::parse(uri).ok().filter(|uri| uri.scheme == Scheme::S3)?;

@@ -158,6 +158,12 @@ impl StoreUri {
         if name.is_empty() {
             return Err(invalid_uri(text, &format!("the {authority_kind} is missing")));
         }
+        if scheme == Scheme::S3 && name.starts_with("arn:") {
+            return Err(invalid_uri(
+                text,
+                "an ARN is not supported; use the access point's alias as the bucket's name",
+            ));
+        }
         if !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte)) {
             return Err(invalid_uri(
                 text,

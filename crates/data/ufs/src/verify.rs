@@ -1,7 +1,8 @@
 //! Checks a store's settings while a user waits. A refusal is reported at once, and a slow store is given time.
 
 use crate::error::{Failure, UfsError, Verb};
-use crate::store::UnderStore;
+use crate::key::Key;
+use crate::store::{ObjectInfo, UnderStore};
 use crate::target::StoreTarget;
 use futures::future::BoxFuture;
 use std::time::Duration;
@@ -12,6 +13,9 @@ const RETRY_DELAYS: [Duration; 3] = [Duration::from_millis(50), Duration::from_m
 const RETRY_PERIOD: Duration = Duration::from_secs(8);
 /// Shorter than a client's default timeout, so that the user gets this error.
 const TIMEOUT: Duration = Duration::from_secs(25);
+const SAMPLE_KEYS: usize = 100;
+/// Ends the name of an S3 Express One Zone bucket, which has another endpoint and another way to sign.
+const DIRECTORY_BUCKET_SUFFIX: &str = "--x-s3";
 
 /// The findings about a store that has accepted its settings.
 #[derive(Clone, Debug, Default)]
@@ -21,6 +25,8 @@ pub struct Verified {
     pub uri: String,
     /// The URL of an object store's service.
     pub endpoint: Option<String>,
+    /// The region of an S3 bucket. The store may have corrected the configured one.
+    pub region: Option<String>,
     /// The source of the credential, such as `environment variables`.
     pub credentials: String,
     /// Whether the URI has a prefix below which there is no object.
@@ -39,7 +45,9 @@ impl StoreTarget {
                 Some(bucket) => bucket.credential_source().unwrap_or_default(),
                 None => "the identity of the process".to_owned(),
             };
-            Ok(Verified { uri: store.uri().to_owned(), endpoint: self.endpoint.clone(), credentials, is_prefix_empty })
+            let region = store.as_object_store().and_then(crate::ObjectStore::region);
+            let endpoint = self.endpoint.clone();
+            Ok(Verified { uri: store.uri().to_owned(), endpoint, region, credentials, is_prefix_empty })
         })
     }
 
@@ -57,7 +65,13 @@ impl StoreTarget {
             };
             return UfsError::new(Verb::Check, store.uri(), None, failure);
         };
+        let is_directory_bucket =
+            crate::StoreUri::parse(&self.uri).is_ok_and(|uri| uri.bucket.ends_with(DIRECTORY_BUCKET_SUFFIX));
         let failure = match failure {
+            Failure::NotFound | Failure::NoStore { .. } if is_directory_bucket => Failure::BadSetting {
+                words: "directory buckets (S3 Express One Zone) are not supported; use a general purpose one"
+                    .to_owned(),
+            },
             Failure::NotFound => Failure::NoStore { words: "HTTP status 404".to_owned() },
             Failure::BadCredential { words } => {
                 Failure::BadCredential { words: format!("{words} (credentials: {source})") }
@@ -70,6 +84,14 @@ impl StoreTarget {
         };
         UfsError::new(Verb::Check, format!("{} at {endpoint}", store.uri()), None, failure)
     }
+}
+
+/// Returns the files among a store's first keys that are not empty, the largest first.
+pub async fn sample_files(store: &dyn UnderStore) -> Result<Vec<ObjectInfo>, UfsError> {
+    let mut files = store.list_recursive(&Key::root(), None, SAMPLE_KEYS).await?.entries;
+    files.retain(|file| file.length > 0);
+    files.sort_by_key(|file| std::cmp::Reverse(file.length));
+    Ok(files)
 }
 
 fn with_address_remedy(failure: Failure) -> Failure {

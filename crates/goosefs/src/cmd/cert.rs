@@ -11,7 +11,7 @@ use crate::output;
 use crate::settings::{Settings, value};
 use anyhow::Context as _;
 use pki::Certificate;
-use std::io::{self, Write};
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -64,7 +64,7 @@ pub fn run(args: Args, settings: Settings) -> CommandResult {
 }
 
 fn print(text: &str) -> CommandResult {
-    io::stdout().write_all(text.as_bytes())?;
+    crate::streams::stdout().write_all(text.as_bytes())?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -1,9 +1,20 @@
-//! Names the equivalent of a command that only Tencent's GooseFS has.
+//! Names the equivalent of a command that only Tencent's GooseFS has, or of a flag that only another mount tool has.
 
 use clap::error::{ContextKind, ContextValue};
 
-/// Returns the explanation for a usage error that is caused by such a command.
+/// Returns the explanation for a usage error that is caused by such a command or flag.
 pub fn explain(error: &clap::Error) -> Option<String> {
+    explain_command(error).or_else(|| explain_mount_flag(error))
+}
+
+fn explain_mount_flag(error: &clap::Error) -> Option<String> {
+    let is_of_mount = error.get(ContextKind::Usage)?.to_string().contains("goosefs mount ");
+    let flag = error.get(ContextKind::InvalidArg).filter(|_| is_of_mount)?.to_string();
+    let name = flag.strip_prefix("--")?;
+    Some(format!("a mount has no option {name}; {}", super::mount::flags::equivalent(name)?))
+}
+
+fn explain_command(error: &clap::Error) -> Option<String> {
     let Some(ContextValue::String(command)) = error.get(ContextKind::InvalidSubcommand) else { return None };
     let advice = match command.as_str() {
         "logLevel" => "start the server with the variable RUST_LOG, such as RUST_LOG=info,worker=debug",

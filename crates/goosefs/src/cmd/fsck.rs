@@ -92,7 +92,7 @@ pub fn run(args: &Args, settings: &Settings) -> CommandResult {
 /// Checks all records, and prints each finding as it is discovered.
 fn check(fsck: &Fsck, json: bool) -> anyhow::Result<CheckTotals> {
     let mut totals = CheckTotals::default();
-    let mut out = BufWriter::new(io::stdout().lock());
+    let mut out = BufWriter::new(crate::streams::stdout());
     let mut write_error = None;
     let bar = progress::counter("checked");
     let checked = fsck.check(

@@ -74,7 +74,7 @@ pub(super) fn describe_losses(mounted: &Mounted, lost: LostWrites) -> String {
 }
 
 fn stat(json: bool) -> anyhow::Result<()> {
-    let mut out = std::io::stdout().lock();
+    let mut out = crate::streams::stdout();
     let mut rows =
         vec![["pid", "mount_point", "goosefs_path", "state", "read", "hits", "waited"].map(String::from).to_vec()];
     let mut losses = String::new();

@@ -5,7 +5,7 @@ use crate::output;
 use anyhow::ensure;
 use client::FileSystem;
 use serde_json::json;
-use std::io::{self, Write};
+use std::io::Write;
 use std::process::ExitCode;
 
 #[derive(clap::Subcommand, Debug)]
@@ -57,7 +57,7 @@ impl Command {
             }
             Command::Ls { group, json } => list(&fs, group.as_deref(), json).await?,
         };
-        io::stdout().write_all(text.as_bytes())?;
+        crate::streams::stdout().write_all(text.as_bytes())?;
         Ok(ExitCode::SUCCESS)
     }
 }

@@ -6,7 +6,7 @@ pub(super) mod submit;
 
 pub(super) use list::report;
 
-use super::{CommandResult, Context, PathArg};
+use super::{CommandResult, Context, PathArg, place};
 use client::jobs::{JobKind, JobState, NewJob};
 use serde_json::json;
 use std::process::ExitCode;
@@ -66,7 +66,7 @@ pub struct JobArgs {
 
 #[derive(clap::Args, Debug)]
 pub struct TreeArgs {
-    #[arg(required = true, value_name = "PATH")]
+    #[arg(required = true, value_name = "PATH", value_parser = place::explicit)]
     paths: Vec<PathArg>,
     #[command(flatten)]
     options: Options,
@@ -98,7 +98,8 @@ impl Command {
 }
 
 impl TreeArgs {
-    async fn submit(&self, kind: JobKind, force: bool, context: &Context) -> CommandResult {
+    async fn submit(mut self, kind: JobKind, force: bool, context: &Context) -> CommandResult {
+        let context = place::translate(self.paths.iter_mut().collect(), context).await?;
         let fs = context.connect_at(&self.paths.iter().collect::<Vec<_>>()).await?;
         let mut paths = Vec::new();
         for path in &self.paths {

@@ -136,10 +136,8 @@ pub(super) fn apply_local_settings(
 
 pub(super) fn path_as_setting(path: &Path) -> anyhow::Result<&str> {
     let text = path.to_str().with_context(|| format!("cannot use {}: the name is not UTF-8", path.display()))?;
-    if text.contains([',', '$']) {
-        bail!(
-            "cannot use {text}: commas and dollar signs have a special meaning in settings; choose a path without them"
-        );
+    if text.contains(',') || text.contains("${") {
+        bail!("cannot use {text}: a comma and ${{ have a special meaning in settings; choose a path without them");
     }
     Ok(text)
 }

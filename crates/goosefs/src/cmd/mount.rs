@@ -6,6 +6,7 @@
 mod cache;
 mod certificates;
 mod cluster;
+pub mod flags;
 mod mount_point;
 mod private_settings;
 mod recovery;
@@ -13,13 +14,13 @@ mod state;
 mod store;
 mod unfinished;
 
-pub use certificates::CLUSTER_NAME;
+pub use store::namespace_name;
 
 use super::fuse::{background, mount as fuse_mount};
 use super::ns::{freshness, secret_file};
 use super::store_flags::StoreFlags;
 use super::{CommandResult, PathArg, parse_key_value, place};
-use crate::settings::Settings;
+use crate::settings::{Settings, tls};
 use anyhow::{anyhow, ensure};
 use mount_point::MountPoint;
 use std::ffi::OsString;
@@ -49,9 +50,11 @@ pub struct Args {
     /// Serve in the foreground and log to standard error
     #[arg(short, long)]
     foreground: bool,
-    /// Mount options, as `goosefs fuse mount --help` lists them; may be repeated
+    /// Mount options, as `goosefs fuse mount --help` lists them, or options for a store without their dashes; may be repeated
     #[arg(short = 'o', value_name = "OPTIONS")]
     options: Vec<String>,
+    #[command(flatten)]
+    option_flags: flags::OptionFlags,
     #[command(flatten, next_help_heading = "Options for a store")]
     store: StoreArgs,
 }
@@ -61,10 +64,13 @@ struct StoreArgs {
     #[command(flatten)]
     flags: StoreFlags,
     /// Where to create the cache (default: ~/.cache/goosefs)
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", aliases = ["cache", "use-cache"])]
     cache_dir: Option<PathBuf>,
+    /// Where to keep links, modes and metadata; no other host may use it at the same time (default: ~/.goosefs/mounts)
+    #[arg(long, value_name = "DIR")]
+    state_dir: Option<PathBuf>,
     /// The capacity of the cache (default: 10GB)
-    #[arg(long, value_name = "SIZE", value_parser = cache::parse_size)]
+    #[arg(long, value_name = "SIZE", value_parser = cache::parse_size, alias = "vfs-cache-max-size")]
     cache_size: Option<u64>,
     #[arg(long, value_name = "FRESHNESS", value_parser = ::settings::freshness::parse, help = freshness::HELP)]
     freshness: Option<FreshnessPolicy>,
@@ -88,6 +94,11 @@ pub fn run(args: &Args, settings: Settings) -> CommandResult {
     if place::is_cluster_uri(uri) { mount_cluster(args, settings) } else { cluster::run(args, &settings) }
 }
 
+/// Returns whether `settings` are those of a client of a private cluster.
+pub fn is_private(settings: &Settings) -> bool {
+    settings.word(tls::CLUSTER_NAME) == certificates::CLUSTER_NAME
+}
+
 fn mount_cluster(args: &Args, mut settings: Settings) -> CommandResult {
     ensure!(
         args.store.is_empty(),
@@ -95,7 +106,7 @@ fn mount_cluster(args: &Args, mut settings: Settings) -> CommandResult {
     );
     let path: PathArg = args.uri.parse().map_err(|error| anyhow!("cannot mount {}: {error}", args.uri))?;
     let options = args.mount_options();
-    let mount_point = MountPoint::claim(&args.directory, &state::parent_directory(&settings)?)?;
+    let mount_point = MountPoint::claim(&args.directory, &state::parent_directory(None, &settings)?)?;
     let arguments = daemon_arguments(&settings, &options, &mount_point.path, &args.uri);
     let mut config = fuse_mount::configure(&options, mount_point.path.clone(), path, &mut settings)?;
     fuse_mount::prepare_process(&settings)?;
@@ -115,8 +126,8 @@ fn daemon_arguments(settings: &Settings, options: &str, mount_point: &Path, path
 
 impl Args {
     fn mount_options(&self) -> String {
-        let given = self.options.iter().map(String::as_str);
-        given.chain(self.read_only.then_some("ro")).collect::<Vec<_>>().join(",")
+        let given = self.options.iter().cloned().chain(self.option_flags.to_options());
+        given.chain(self.read_only.then(|| "ro".to_owned())).collect::<Vec<_>>().join(",")
     }
 }
 
@@ -124,6 +135,7 @@ impl StoreArgs {
     fn is_empty(&self) -> bool {
         self.flags == StoreFlags::default()
             && self.cache_dir.is_none()
+            && self.state_dir.is_none()
             && self.cache_size.is_none()
             && self.freshness.is_none()
             && self.attribute.is_empty()

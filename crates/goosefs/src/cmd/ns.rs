@@ -100,6 +100,11 @@ pub struct StoreOptions {
 }
 
 impl StoreOptions {
+    pub fn is_empty(&self) -> bool {
+        let has_secrets = !self.secret.is_empty() || self.secret_file.is_some();
+        self.flags == StoreFlags::default() && !has_secrets && self.attribute.is_empty()
+    }
+
     /// Returns the plain properties and the credentials, even those given as attributes. Warns about unused options.
     pub fn into_maps(self, uri: &str) -> anyhow::Result<(BTreeMap<String, String>, BTreeMap<String, Secret>)> {
         let given = [self.secret_file.unwrap_or_default().0, self.secret].concat();

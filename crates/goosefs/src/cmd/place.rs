@@ -1,21 +1,23 @@
 //! Operands that name data in the user's own terms: a GooseFS path, a local path on a mount, or a store's URI.
 //!
-//! A path that exists in the configured cluster always means that cluster. Only commands that manage or examine the
-//! cache take a [`Place`]. Those that change files take a [`PathArg`], which is never translated.
+//! A path that exists in the configured cluster always means that cluster. Commands that change files translate only an
+//! explicit `file:///PATH`, so that no script begins to delete from a mount.
 
 mod mounts;
 mod stores;
 
-pub use mounts::{describe_cluster, on_mount, resolve};
+pub use mounts::{describe_cluster, mount_at, on_mount, resolve};
+pub use stores::find_store;
 
 use super::fs::wildcard;
 use super::{Context, PathArg};
 use crate::settings::{Settings, Source, network, zookeeper};
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use client::FileSystem;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::net::TcpStream;
+use types::GfsPath;
 use ufs::{Scheme, StoreUri};
 
 pub const HELP: &str = "A GooseFS path, a local path on a mount, or the URI of a mounted store";
@@ -61,24 +63,69 @@ impl std::str::FromStr for Place {
     }
 }
 
+/// Parses the operand of a command that changes no file. The command must call [`translate`].
+pub fn any(text: &str) -> Result<PathArg, String> {
+    Ok(match text.parse()? {
+        Place::Cluster(path) => path,
+        place => PathArg { place: Some(Box::new(place)), ..GfsPath::root().into() },
+    })
+}
+
+/// Parses the operand of a command that changes files. The command must call [`translate`].
+pub fn explicit(text: &str) -> Result<PathArg, String> {
+    if !text.starts_with("file://") {
+        return text.parse();
+    }
+    let path = any(text)?;
+    match path.place.as_deref() {
+        Some(Place::Mount(_)) => Ok(path),
+        Some(_) | None => Err("it is not on a GooseFS mount; `goosefs fuse stat` lists them".to_owned()),
+    }
+}
+
+/// Replaces each operand by its GooseFS path, and returns the context that reaches their one cluster.
+pub async fn translate(operands: Vec<&mut PathArg>, context: &Context) -> anyhow::Result<Context> {
+    let mut chosen: Option<Context> = None;
+    for operand in operands {
+        let mut own = context.clone();
+        if let Some(place) = operand.place.take() {
+            let located = Box::pin(place.locate(context)).await?;
+            *operand = located.path;
+            own = located.context;
+        }
+        let first = chosen.get_or_insert_with(|| own.clone());
+        ensure!(
+            first.settings.flags() == own.settings.flags(),
+            "{} is not in the same cluster as the first path; on a mount, write each path as file:///PATH",
+            operand.path
+        );
+    }
+    Ok(chosen.unwrap_or_else(|| context.clone()))
+}
+
 impl Place {
     /// Finds the cluster and the path. It leaves `context` unconnected.
     pub async fn locate(&self, context: &Context) -> anyhow::Result<Located> {
         let settings = &context.settings;
         match self {
             Place::Cluster(path) => Ok(Located { context: context.clone(), path: path.clone(), mount_point: None }),
-            Place::Mount(local) => translate(local, settings),
+            Place::Mount(local) => through_mount(local, settings),
             Place::ClusterOrMount(path) => {
                 let local = path.path.as_str();
                 let remedy = || format!("cannot look for {local} in the cluster (for the mount, write file://{local})");
                 if Box::pin(exists_in_cluster(path, settings)).await.with_context(remedy)? {
                     return Ok(Located { context: context.clone(), path: path.clone(), mount_point: None });
                 }
-                let mut located = translate(local.as_ref(), settings)?;
+                let mut located = through_mount(local.as_ref(), settings)?;
                 located.path.trailing_slash = path.trailing_slash;
                 Ok(located)
             }
-            Place::Store(uri) => Box::pin(stores::locate(uri, context)).await,
+            Place::Store(uri) => {
+                let found = Box::pin(find_store(uri, context)).await?;
+                found.with_context(|| {
+                    format!("{uri} is not mounted; see `goosefs ns ls`, or mount it with `goosefs mount`")
+                })
+            }
         }
     }
 }
@@ -86,7 +133,7 @@ impl Place {
 /// An existing path, or a pattern without matches, and a connection to its cluster.
 pub struct Match {
     pub fs: FileSystem,
-    pub path: types::GfsPath,
+    pub path: GfsPath,
 }
 
 /// Locates all places, and expands their wildcards.
@@ -115,7 +162,7 @@ pub async fn expand(places: &[Place], context: &Context) -> anyhow::Result<Vec<M
     Ok(matches)
 }
 
-fn translate(local: &Path, settings: &Settings) -> anyhow::Result<Located> {
+fn through_mount(local: &Path, settings: &Settings) -> anyhow::Result<Located> {
     let mount = on_mount(local, settings)?.with_context(|| format!("{} leads out of its mount", local.display()))?;
     let trailing_slash = local.as_os_str().as_encoded_bytes().ends_with(b"/");
     let path = PathArg { trailing_slash, ..mount.path.into() };
@@ -132,13 +179,19 @@ async fn exists_in_cluster(path: &PathArg, settings: &Settings) -> anyhow::Resul
 async fn configured_cluster(settings: &Settings) -> anyhow::Result<Option<FileSystem>> {
     let keys =
         [mounts::MASTERS, "goosefs.master.hostname", "goosefs.master.rpc.port", network::GROUP, zookeeper::ENABLED];
-    if keys.iter().all(|key| settings.source(key) == Source::Default) {
-        // A client would wait for a master to start there.
-        for address in network::masters(settings, "goosefs.master.rpc.port") {
-            if TcpStream::connect(address).await.is_err() {
-                return Ok(None);
-            }
-        }
+    let is_default = keys.iter().all(|key| settings.source(key) == Source::Default);
+    if is_default && !are_listening(&network::masters(settings, "goosefs.master.rpc.port")).await {
+        return Ok(None);
     }
     Ok(Some(Context::new(settings.clone()).connect().await?))
+}
+
+/// Returns whether every master accepts a connection. A client would wait for one to start.
+async fn are_listening(masters: &[(String, u16)]) -> bool {
+    for (host, port) in masters {
+        if TcpStream::connect((host.as_str(), *port)).await.is_err() {
+            return false;
+        }
+    }
+    true
 }

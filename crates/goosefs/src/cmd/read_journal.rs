@@ -38,7 +38,7 @@ pub fn run(args: &Args, settings: &Settings) -> CommandResult {
         bail!("--from {} is greater than --to {last}; correct the range", args.from);
     }
     let filter = JournalFilter { indexes: args.from..=last, batches: args.batches };
-    let mut out = BufWriter::new(io::stdout().lock());
+    let mut out = BufWriter::new(crate::streams::stdout());
     let mut write_error = None;
     let read = master::read_journal(&dir, &filter, |line| {
         let json = serde::Serialize::serialize(&line, &mut serde_json::Serializer::with_formatter(&mut out, HexIds));

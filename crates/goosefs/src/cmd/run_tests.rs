@@ -2,7 +2,7 @@
 
 use super::checklist::Checklist;
 use super::role::StopSignals;
-use super::{CommandResult, Context, PathArg};
+use super::{CommandResult, Context, PathArg, place};
 use anyhow::{Context as _, ensure};
 use client::{FileSystem, MakeDirectory, Remove, WriteOptions};
 use rpc::SystemEntropy;
@@ -17,11 +17,12 @@ const WRITE_TYPES: [WriteType; 3] = [WriteType::MustCache, WriteType::CacheThrou
 )]
 pub struct Args {
     /// An existing directory to test in
-    #[arg(long, value_name = "PATH", default_value = "/")]
+    #[arg(long, value_name = "PATH", default_value = "/", value_parser = place::explicit)]
     directory: PathArg,
 }
 
-pub async fn run(args: &Args, context: &Context) -> CommandResult {
+pub async fn run(mut args: Args, context: &Context) -> CommandResult {
+    let context = place::translate(vec![&mut args.directory], context).await?;
     let fs = context.connect_at(&[&args.directory]).await?;
     let scratch = args.directory.path.join(&Name::new(&format!("goosefs-tests-{:016x}", SystemEntropy.next_u64()))?)?;
     let mut stop = StopSignals::listen()?;

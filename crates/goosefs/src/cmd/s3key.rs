@@ -5,7 +5,7 @@ use crate::output;
 use client::{AccessKey, AccessKeySecret};
 use jiff::tz::TimeZone;
 use serde_json::json;
-use std::io::{self, Write};
+use std::io::Write;
 use std::process::ExitCode;
 use types::UnixMs;
 
@@ -56,7 +56,7 @@ impl Command {
                 format!("Access key {access_key_id} revoked\n")
             }
         };
-        io::stdout().write_all(text.as_bytes())?;
+        crate::streams::stdout().write_all(text.as_bytes())?;
         Ok(ExitCode::SUCCESS)
     }
 }

@@ -13,13 +13,13 @@ const NOTICE_DELAY: Duration = Duration::from_millis(2500);
 #[derive(clap::Args, Clone, PartialEq, Eq, Default, Debug)]
 pub struct StoreFlags {
     /// URL of the object store, such as http://minio:9000
-    #[arg(long, value_name = "URL")]
+    #[arg(long, value_name = "URL", aliases = ["url", "s3-endpoint"])]
     endpoint_url: Option<String>,
     /// Region of the bucket
-    #[arg(long)]
+    #[arg(long, alias = "s3-region")]
     region: Option<String>,
     /// AWS profile, from the files of each host that contacts the store
-    #[arg(long)]
+    #[arg(long, alias = "s3-profile")]
     profile: Option<String>,
     /// Use no credentials, for a public bucket
     #[arg(long)]

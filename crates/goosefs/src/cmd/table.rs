@@ -8,7 +8,7 @@ mod stat;
 
 use super::{CommandResult, Context};
 use proto::admin::ListTablesRequest;
-use std::io::{self, Write};
+use std::io::Write;
 use std::process::ExitCode;
 
 #[derive(clap::Subcommand, Debug)]
@@ -73,7 +73,7 @@ impl Command {
 }
 
 fn print(text: &str) -> CommandResult {
-    io::stdout().write_all(text.as_bytes())?;
+    crate::streams::stdout().write_all(text.as_bytes())?;
     Ok(ExitCode::SUCCESS)
 }
 

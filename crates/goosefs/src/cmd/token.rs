@@ -7,7 +7,7 @@ use crate::settings::Settings;
 use anyhow::ensure;
 use client::{CallerIdentity, FileSystem, TokenInfo};
 use serde_json::{Value, json};
-use std::io::{self, Write};
+use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -92,7 +92,7 @@ pub fn run(args: Args, settings: Settings) -> CommandResult {
             }
             Command::Whoami { json } => describe_identity(fs.identity().await?, json),
         };
-        io::stdout().write_all(text.as_bytes())?;
+        crate::streams::stdout().write_all(text.as_bytes())?;
         Ok(ExitCode::SUCCESS)
     })
 }

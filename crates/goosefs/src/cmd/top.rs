@@ -7,7 +7,6 @@ mod screen;
 
 use super::{CommandResult, place, with_client};
 use crate::settings::{Settings, value};
-use anyhow::Context as _;
 use screen::Screen;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -19,7 +18,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
         In a terminal, the view refreshes until Ctrl-C. Only superusers see the reads of other users.\n\
         docs/operate/slow-jobs.md explains the columns.")]
 pub struct Args {
-    /// Show the rates and latencies of the mount at this local directory
+    /// Show the rates and latencies of the mount that contains this local directory
     #[arg(value_name = "MOUNTPOINT")]
     mount_point: Option<PathBuf>,
     /// Show the cluster behind the mount instead
@@ -48,17 +47,15 @@ pub fn run(args: &Args, settings: Settings) -> CommandResult {
         Some(screen) if !args.once => Output::Live(screen),
         Some(_) | None => Output::Text,
     };
-    let settings = match &args.mount_point {
+    let (settings, mount_point) = match &args.mount_point {
         Some(path) if args.cluster => {
-            let mount = place::on_mount(path, &settings)?;
-            mount
-                .with_context(|| format!("{path:?} is not on a GooseFS mount; `goosefs fuse stat` lists them"))?
-                .settings
+            let mount = place::mount_at(path, &settings)?;
+            (mount.settings, Some(mount.mount_point))
         }
         Some(path) => return mount::show(path, args.period.unwrap_or(REFRESH_INTERVAL), &output),
-        None => settings,
+        None => (settings, None),
     };
-    with_client(settings, async |context| cluster::show(&context.connect().await?, args.period, &output).await)
+    with_client(settings, async |context| cluster::show(&context, mount_point.as_deref(), args.period, &output).await)
 }
 
 fn parse_period(text: &str) -> Result<Duration, String> {

@@ -4,7 +4,7 @@ use super::CommandResult;
 use super::ns::StoreOptions;
 use super::store_flags::with_notice;
 use crate::output;
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, anyhow};
 use rpc::{SystemClock, SystemEntropy};
 use serde_json::json;
 use std::process::ExitCode;
@@ -13,7 +13,10 @@ use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use types::{Entropy, Quirk};
 use ufs::conformance::{CHECKS, Check, Outcome};
-use ufs::{Capabilities, CopyDefects, Key, LayerOptions, Layered, Precision, UfsError, UnderStore, VERSION_BATCH_MAX};
+use ufs::{
+    Capabilities, CopyDefects, Key, LayerOptions, Layered, Precision, StoreTarget, UfsError, UnderStore,
+    VERSION_BATCH_MAX,
+};
 
 const SCRATCH_PREFIX: &str = "goosefs-ufs-tests-";
 /// The maximum number of rounds of listing and deleting. After an interrupt, a cancelled write can still add a file
@@ -41,14 +44,36 @@ pub struct Args {
 
 pub async fn run(args: Args) -> CommandResult {
     let (properties, secrets) = args.options.into_maps(&args.path)?;
-    let target = ufs::StoreTarget::resolve(&args.path, &properties, &secrets)?;
+    let target = StoreTarget::resolve(&args.path, &properties, &secrets)?;
     with_notice(target.verify()).await?;
+    let report = Box::pin(run_suite(&target)).await?;
+    if args.json {
+        println!("{}", json_report(&report));
+    } else {
+        print!("{}", text_report(&report));
+    }
+    report.ending?;
+    Ok(if report.results.iter().all(|(_, failure)| failure.is_none()) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// The outcome of the suite.
+pub struct Report {
+    uri: String,
+    pub capabilities: Capabilities,
+    defects: CopyDefects,
+    /// The name of each check that has run, and its failure.
+    pub results: Vec<(&'static str, Option<String>)>,
+    /// An error if the suite was interrupted, or could not remove its directory.
+    pub ending: anyhow::Result<()>,
+}
+
+pub async fn run_suite(target: &StoreTarget) -> anyhow::Result<Report> {
     let open = |uri: &str| -> Result<Layered, UfsError> {
-        let store = ufs::open(uri, &target.properties, &secrets)?;
+        let store = ufs::open(uri, &target.properties, &target.secrets)?;
         let options = LayerOptions { read_timeout: READ_RETRY_PERIOD, ..LayerOptions::default() };
         Ok(Layered::new(store, options, Arc::new(SystemClock), Arc::new(SystemEntropy)))
     };
-    let store = open(&args.path)?;
+    let store = open(&target.uri)?;
     let mut capabilities = store.detect_capabilities().await?;
     let mut defects = CopyDefects::default();
     let scratch = Key::parse(&format!("{SCRATCH_PREFIX}{:016x}/", SystemEntropy.next_u64()))?;
@@ -83,17 +108,11 @@ pub async fn run(args: Args) -> CommandResult {
     };
     eprintln!();
     let cleaned = remove_tree(&store, &scratch).await;
-
-    if args.json {
-        println!("{}", json_report(store.uri(), capabilities, defects, &results));
-    } else {
-        print!("{}", text_report(store.uri(), capabilities, defects, &results));
+    let mut ending = cleaned.with_context(|| format!("cannot remove {scratch_uri}; delete it directly in the store"));
+    if ending.is_ok() && !is_complete {
+        ending = Err(anyhow!("interrupted after {} of {} checks", results.len(), CHECKS.len()));
     }
-    cleaned.with_context(|| format!("cannot remove {scratch_uri}; delete it directly in the store"))?;
-    if !is_complete {
-        bail!("interrupted after {} of {} checks", results.len(), CHECKS.len());
-    }
-    Ok(if results.iter().all(|(_, failure)| failure.is_none()) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(Report { uri: store.uri().to_owned(), capabilities, defects, results, ending })
 }
 
 /// Runs a check on a store whose root is the new directory `dir`.
@@ -128,7 +147,7 @@ async fn probe(store: &Layered, scratch: &Key) -> Result<Capabilities, UfsError>
 }
 
 /// Describes the guarantees that are weaker than on Amazon S3.
-fn weaker_guarantees(detected: Capabilities) -> Vec<&'static str> {
+pub fn weaker_guarantees(detected: Capabilities) -> Vec<&'static str> {
     let mut quirks = detected.quirks;
     if !detected.exclusive_create {
         quirks = quirks.with(Quirk::NoPutIfAbsent).with(Quirk::NoCompleteIfAbsent);
@@ -166,7 +185,7 @@ async fn remove_tree(store: &Layered, dir: &Key) -> anyhow::Result<()> {
         objects.reverse();
         delete_error = store.delete_versions(&objects).await?.into_iter().find_map(Result::err);
     }
-    Err(delete_error.map_or_else(|| anyhow::anyhow!("the store still lists deleted objects"), anyhow::Error::from))
+    Err(delete_error.map_or_else(|| anyhow!("the store still lists deleted objects"), anyhow::Error::from))
 }
 
 /// Returns each optional capability or defect with its JSON key, its description, and whether the store has it.
@@ -193,7 +212,8 @@ fn precision(detected: Capabilities) -> &'static str {
     }
 }
 
-fn text_report(uri: &str, detected: Capabilities, defects: CopyDefects, results: &[(&str, Option<String>)]) -> String {
+fn text_report(report: &Report) -> String {
+    let Report { ref uri, capabilities: detected, defects, ref results, .. } = *report;
     let row = |name: &str, value: &str| vec![format!("  {name}"), value.to_owned()];
     let mut rows: Vec<_> =
         flags(detected, defects).map(|(_, name, has)| row(name, if has { "yes" } else { "no" })).into();
@@ -212,12 +232,8 @@ fn text_report(uri: &str, detected: Capabilities, defects: CopyDefects, results:
     report + &format!("\n{} passed, {failed} failed\n", results.len() - failed)
 }
 
-fn json_report(
-    uri: &str,
-    detected: Capabilities,
-    defects: CopyDefects,
-    results: &[(&str, Option<String>)],
-) -> serde_json::Value {
+fn json_report(report: &Report) -> serde_json::Value {
+    let Report { ref uri, capabilities: detected, defects, ref results, .. } = *report;
     let mut capabilities: serde_json::Value =
         flags(detected, defects).into_iter().map(|(key, _, has)| (key, has)).collect();
     capabilities["mtimePrecision"] = precision(detected).into();

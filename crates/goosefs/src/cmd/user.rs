@@ -4,7 +4,7 @@ use super::{CommandResult, Context};
 use crate::output;
 use client::UserInfo;
 use serde_json::{Value, json};
-use std::io::{self, Write};
+use std::io::Write;
 use std::process::ExitCode;
 
 #[derive(clap::Subcommand, Debug)]
@@ -51,7 +51,7 @@ impl Command {
             Command::Show { name, json: true } => document(&name, &fs.user_info(&name).await?).to_string() + "\n",
             Command::Show { name, json: false } => describe(&name, fs.user_info(&name).await?),
         };
-        io::stdout().write_all(text.as_bytes())?;
+        crate::streams::stdout().write_all(text.as_bytes())?;
         Ok(ExitCode::SUCCESS)
     }
 }

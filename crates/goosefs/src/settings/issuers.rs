@@ -45,7 +45,8 @@ fn issuer_url(settings: &Settings, name: &str) -> Result<String, Error> {
     let file_key = key(name, "token.file");
     let missing = || Error::Missing { key: key(name, "issuer"), hint: "set it to the `iss` claim of the tokens" };
     let file = settings.absolute_path_if_set(&file_key).ok_or_else(missing)?;
-    let token = std::fs::read(file).map_err(|error| settings.unusable(&file_key, error.to_string()))?;
+    let token = durable::read_small(file.as_ref(), durable::SMALL_FILE_BYTES_MAX)
+        .map_err(|error| settings.unusable(&file_key, error.to_string()))?;
     oidc::unverified_issuer(token.trim_ascii()).map_err(|error| settings.unusable(&file_key, error.to_string()))
 }
 

@@ -18,7 +18,7 @@ fn a_usage_error_names_the_argument_and_shows_the_usage() {
         (&["worker", "extra"], &["unexpected argument 'extra'", "Usage: goosefs worker"]),
         (&["ns", "create", "a", "s3://b", "--wPolicy", "7"], &["'7'", "--wPolicy", "--help"]),
         (&["fs", "ls", "a/b"], &["'a/b'", "<PATH>", "not absolute", "begin it with /"]),
-        (&["fs", "ls", "s3://bucket/a"], &["'s3://bucket/a'", "not a store's URI", "goosefs ns ls"]),
+        (&["fs", "rm", "s3://bucket/a"], &["'s3://bucket/a'", "not a store's URI", "goosefs ns ls"]),
         (&["fs", "distributedLoad", "--replication", "0", "/a"], &["--replication", "0 is not in 1.."]),
         (&["fs", "ls", "/a/../b"], &["\"..\"", "a name must not be empty, . or .."]),
         (&["-Dnovalue", "version"], &["'novalue'", "key=value"]),

@@ -7,7 +7,7 @@ use master_ufs::opener::{Opener, probe_store, settings_error, split_secrets};
 use master_ufs::stores::SECRET_CONTEXT;
 use meta::{CreateMount, Mount, MountSpec, Op};
 use std::collections::{BTreeMap, HashMap};
-use types::{ErrorKind, GfsPath, Name, OperationId, Principal, ReadPolicy, Secret, WriteType};
+use types::{ErrorKind, GfsPath, Name, OperationId, Principal, ReadPolicy, Secret, WriteType, shell_word};
 use ufs::{StoreTarget, StoreUri, Verified};
 
 /// The settings of a new namespace.
@@ -103,8 +103,9 @@ impl FileSystem {
             let subject = if files.count == 1 { "file exists" } else { "files exist" };
             format!(
                 "{} {subject} only in the cache and would be lost, for example {example}; close open files and run \
-                 `goosefs fs persist {path}`",
-                files.count
+                 `goosefs fs persist {}`",
+                files.count,
+                shell_word(path.as_str())
             )
         });
         let links = links.example.map(|example| {
@@ -120,6 +121,7 @@ impl FileSystem {
             return Ok(());
         }
         let losses = losses.join(". Also, ");
+        let name = shell_word(name.to_string());
         Err(Error::Refused(format!("{losses}, or discard the data with `goosefs ns delete --force {name}`")))
     }
 

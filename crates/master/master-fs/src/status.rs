@@ -90,7 +90,7 @@ impl FileSystem {
         };
         if has_rechecked {
             if let Ok(status) = &current {
-                self.record_wait(&caller.user, &status.spot, Wait::for_known_entry(demand), started);
+                self.record_wait(&caller.user, &status.spot, Wait::Recheck, started);
             }
             current = read().await?;
         }
@@ -115,7 +115,7 @@ impl FileSystem {
             }
             current = read().await?;
             let entry = current.as_ref().map_or(resolved.last(), |status| &status.spot);
-            self.record_wait(&caller.user, entry, Wait::Store, started);
+            self.record_wait(&caller.user, entry, if current.is_ok() { Wait::Store } else { Wait::Recheck }, started);
         }
         Ok(current?)
     }

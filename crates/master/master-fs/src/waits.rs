@@ -1,7 +1,7 @@
 //! Attributes the time that metadata calls wait for an under store to their user and directory.
 
 use crate::FileSystem;
-use crate::freshness::{Demand, Freshness};
+use crate::freshness::Demand;
 use meta::{ResolvedInode, Status};
 use std::time::Duration;
 use types::{Activity, Monotonic, RateKind};
@@ -11,20 +11,16 @@ const WAIT_MIN: Duration = Duration::from_micros(200);
 
 #[derive(Clone, Copy)]
 pub(crate) enum Wait {
-    /// The namespace's freshness policy required a check of known metadata.
+    /// Known metadata was checked, or a name turned out to be missing. A longer freshness avoids both.
     Recheck,
-    /// The metadata was unknown, or the call itself asked for the store's current state.
+    /// The metadata was unknown.
     Store,
 }
 
 impl Wait {
-    pub fn for_known_entry(demand: Demand) -> Wait {
-        if demand.fresh == Freshness::Once { Wait::Recheck } else { Wait::Store }
-    }
-
     pub fn for_listing(directory: &Status, demand: Demand) -> Wait {
         let is_known = directory.spot.inode.directory().is_some_and(|directory| directory.loaded);
-        if is_known && !demand.is_key_listing { Wait::for_known_entry(demand) } else { Wait::Store }
+        if is_known && !demand.is_key_listing { Wait::Recheck } else { Wait::Store }
     }
 }
 

@@ -26,13 +26,22 @@ pub fn open_log(
             path.display(),
             config.key_file.display()
         )),
-        error => Error::Start(types::sentence(&error)),
+        error => journal_error(error),
     };
     let (log, recovered) = SegmentLog::open(RealDisk, &config.journal_dir, bound_to, options).map_err(explain)?;
     if let Some(cut) = &recovered.cut {
         tracing::warn!(file = %cut.path.display(), offset = cut.offset, "truncated a torn batch at the end of the log; it was never acknowledged");
     }
     Ok((log, recovered))
+}
+
+/// Converts an error of the journal at the start. Damage keeps its kind, because its remedy differs.
+pub fn journal_error(error: journal::Error) -> Error {
+    let what = types::sentence(&error);
+    match error.kind() {
+        kind @ types::ErrorKind::Corrupt => Error::Database(meta::StoreError { what, kind }),
+        _ => Error::Start(what),
+    }
 }
 
 /// Opens the metastore, or a copy of one, in `dir`.

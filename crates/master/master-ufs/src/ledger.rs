@@ -123,11 +123,18 @@ impl Ledger {
 
     /// Combines the estimates of the live workers. Returns `None` if they have seen no reads.
     pub fn advice(&self, shared: &Shared) -> Option<Advice> {
+        self.advice_in(shared, None)
+    }
+
+    /// Like [`Ledger::advice`], for the workers of one zone if it is given.
+    pub fn advice_in(&self, shared: &Shared, zone: Option<&str>) -> Option<Advice> {
         let mut estimates = self.estimates.lock();
         let registry = shared.registry.lock();
         estimates.retain(|worker, _| registry.is_live(*worker));
+        let is_in_zone = |worker: WorkerId| zone.is_none() || registry.get(worker).is_some_and(|it| it.zone() == zone);
         let sum = |field: fn(&CapacityEstimate) -> u64| {
-            estimates.values().map(|estimate| field(estimate) as f64).sum::<f64>()
+            let selected = estimates.iter().filter(|(worker, _)| is_in_zone(**worker));
+            selected.map(|(_, estimate)| field(estimate) as f64).sum::<f64>()
         };
         let reads = sum(|estimate| estimate.reads);
         (reads > 0.0).then(|| Advice {

@@ -7,6 +7,7 @@ use maud::{Markup, PreEscaped, html};
 use plotters::prelude::*;
 
 const SIZE: (u32, u32) = (400, 200);
+const Y_LABELS: usize = 6;
 const FILL_OPACITY: f64 = 0.14;
 
 /// A series colour, legible on both themes, and the class of its legend.
@@ -61,7 +62,7 @@ impl Chart<'_> {
             .margin_top(10)
             .margin_right(18)
             .x_label_area_size(24)
-            .y_label_area_size(48)
+            .y_label_area_size(label_area_width(bottom, top))
             .build_cartesian_2d(start..0.0, bottom..top)?;
         let ago =
             |x: &f64| if x.abs() < 0.01 { "now".to_owned() } else { format!("{x:.0} {}", self.period.unit_symbol) };
@@ -71,7 +72,7 @@ impl Chart<'_> {
             .max_light_lines(0)
             .axis_style(TRANSPARENT)
             .x_labels(5)
-            .y_labels(6)
+            .y_labels(Y_LABELS)
             .x_label_formatter(&ago)
             .y_label_formatter(&|y: &f64| number(*y))
             .label_style(("sans-serif", 14))
@@ -106,6 +107,16 @@ impl Chart<'_> {
     }
 }
 
+/// Returns the pixels that the longest label of an axis needs.
+fn label_area_width(bottom: f64, top: f64) -> u32 {
+    const CHARACTER_PIXELS: u32 = 8;
+    const PADDING_PIXELS: u32 = 16;
+    let step = 10_f64.powf(((top - bottom) / Y_LABELS as f64).log10().floor());
+    let ticks = [bottom, bottom + step, top - step, top].map(|value| number((value / step).round() * step));
+    let characters = ticks.iter().map(String::len).fold(4, usize::max);
+    PADDING_PIXELS + CHARACTER_PIXELS * u32::try_from(characters).expect("a label is short")
+}
+
 /// Formats a tick without trailing zeros.
 fn number(value: f64) -> String {
     let text = format!("{value:.7}");
@@ -124,6 +135,13 @@ mod tests {
         let series = [Series { name: "Saved", colour: MONEY, points }];
         let chart = Chart { title: "", unit: "", summary: "", period: Period::named("1h"), top: None, series: &series };
         chart.render().into_string()
+    }
+
+    #[test]
+    fn long_labels_get_more_space() {
+        assert_eq!(label_area_width(0.0, 100.0), 48);
+        assert_eq!(label_area_width(0.0, 0.000_25), 72);
+        assert_eq!(label_area_width(-120_000.0, 0.0), 72);
     }
 
     #[test]

@@ -40,7 +40,19 @@ pub fn notice(tone: Tone, content: &Markup) -> Markup {
 
 /// Renders a name that a user chose.
 pub fn name(name: &str) -> Markup {
-    html! { bdi.name { (text::printable(name)) } }
+    let name = text::printable(name);
+    if name.is_ascii() || !name.contains('/') {
+        return html! { bdi.name { (name) } };
+    }
+    // Two neighbouring right-to-left names would swap places.
+    html! {
+        bdi.name dir="ltr" {
+            @for (index, part) in name.split('/').enumerate() {
+                @if index > 0 { "/" }
+                bdi { (part) }
+            }
+        }
+    }
 }
 
 pub fn file_link(path: &str) -> Markup {

@@ -27,7 +27,7 @@ use master_service::background::Services;
 use master_shared::config::MasterConfig;
 use master_shared::disk_space::DiskSpace;
 use master_shared::error::Error;
-use master_shared::storage::open_namespace;
+use master_shared::storage::{journal_error, open_namespace};
 use master_ufs::opener::Opener;
 use master_ui::Ui;
 use membership::{join_group, load_membership, node_config, reduce_to};
@@ -112,7 +112,7 @@ impl Master {
             }
             let node_config = node_config(&config, group.as_ref(), members.clone());
             let store_grace = node_config.lease + STORE_GRACE;
-            let node = Node::new(node_config, recovered, log.reader(), boot).map_err(start_error)?;
+            let node = Node::new(node_config, recovered, log.reader(), boot).map_err(journal_error)?;
             let is_single = !config.has_peers();
             let (snapshots, fetched) = watch::channel(None);
             let peers = match (journal, group, &config.group) {

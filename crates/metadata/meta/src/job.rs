@@ -16,7 +16,7 @@ pub const ACTIVE_JOBS_MAX: usize = 256;
 /// The maximum number of failures that a job lists. Further failures are only counted.
 pub const JOB_FAILURES_MAX: usize = 100;
 /// Limits on the number and total length of a job's paths, which share one log entry.
-pub const JOB_PATHS_MAX: usize = 50_000;
+pub const JOB_PATHS_MAX: usize = types::JOB_PATHS_MAX;
 pub const JOB_PATH_BYTES_MAX: usize = 3 << 20;
 
 /// Job ids count up from 1.

@@ -229,7 +229,7 @@ impl Demo {
     }
 
     fn suggest_commands(&self, cluster: &Cluster, proxy: &FaultProxy, example: &Item, login: &str) {
-        let binary = shell_word(&self.binary.to_string_lossy());
+        let binary = types::shell_word(&self.binary);
         let option = if cluster.rpc == 9200 {
             String::new()
         } else {
@@ -240,17 +240,11 @@ impl Demo {
         println!("Log in within 10 minutes: {login}");
         println!("Try:");
         println!("  {binary} fs ls /{BUCKET}{option}");
-        println!("  {binary} fs stat {}{option}", shell_word(&format!("/{BUCKET}/{}", example.key)));
+        println!("  {binary} fs stat {}{option}", types::shell_word(format!("/{BUCKET}/{}", example.key)));
         println!("  {binary} fsadmin report{option}");
         println!("  {binary} fsadmin ui{option}");
         println!("Press Ctrl-C to stop the demo and delete its temporary files.");
     }
-}
-
-/// Quotes `text` for a POSIX shell, if necessary.
-fn shell_word(text: &str) -> String {
-    let is_plain = text.chars().all(|c| c.is_alphanumeric() || "/._-+=".contains(c));
-    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
 fn walk(root: &Path, dir: &Path, items: &mut Vec<Item>) -> Result<()> {

@@ -254,11 +254,15 @@ impl Host for MountHost<'_> {
             let files = self.fs.files();
             let has_tags = self.node.state.lock().headers_read_at_open == Some(status.file);
             let tags = if has_tags { Freshness::KNOWN } else { Freshness::CURRENT };
-            let headers = match basis {
+            let mut headers = match basis {
                 Basis::Append => files.headers_for_append(&current).await?,
                 Basis::Patch | Basis::Replace => files.headers_for_change(&current, tags).await?,
                 Basis::Overwrite => Default::default(),
             };
+            let is_new_content = basis == Basis::Overwrite || status.length == 0;
+            if is_new_content && let Some(guessed) = mime_guess::from_path(status.path.file_name()).first_raw() {
+                headers.entry("content-type".to_owned()).or_insert_with(|| guessed.to_owned());
+            }
             let begin = Begin { write, condition, headers: Some(headers) };
             self.vfs.hold_if_write_only(&self.fs, &current).await;
             let draft = match basis {

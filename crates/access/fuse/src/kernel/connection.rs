@@ -51,7 +51,6 @@ pub(crate) fn resume(kernel: Kernel, vfs: &Vfs) -> io::Result<Session<Kernel>> {
     connection.notifier.get_or_init(|| session.notifier());
 
     if !connection.can_resend() {
-        tracing::info!("this kernel cannot resend requests, so those that a crash of the daemon interrupts get EIO");
         connection.fail_abandoned_requests(vfs.records.last_request(), vfs.records.epoch);
     } else if vfs.records.epoch > 0 {
         connection.write(FUSE_NOTIFY_RESEND, 0, &[])?;

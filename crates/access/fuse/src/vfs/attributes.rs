@@ -252,7 +252,7 @@ impl Vfs {
             ctime: system_time(dirty.map_or(entry.changed, |dirty| dirty.changed.max(entry.changed))),
             crtime: system_time(status.created),
             kind,
-            perm: status.mode.bits() & !hidden_bits,
+            perm: options.shown_mode(status).bits() & !hidden_bits,
             // For a directory, 1 tells programs such as find that subdirectories are not counted.
             nlink: u32::from(matches!(link, Link::Current | Link::Superseded)),
             uid: options.uid.unwrap_or_else(|| self.users.shown_uid(&status.owner)),

@@ -69,7 +69,7 @@ impl Vfs {
         if !options.default_permissions || !self.is_own_user(caller.uid) || caller.uid == 0 {
             return false;
         }
-        let mode = entry.status.mode;
+        let mode = options.shown_mode(&entry.status);
         let gid = options.gid.unwrap_or_else(|| self.shown_gid(entry));
         let bits = if caller.uid == options.uid.unwrap_or_else(|| self.users.shown_uid(&entry.status.owner)) {
             mode.owner()

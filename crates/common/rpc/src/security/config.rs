@@ -3,8 +3,7 @@
 use ipnet::IpNet;
 use pki::Role;
 use std::fmt;
-use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::path::{Path, PathBuf};
 use types::Secret;
 
@@ -166,8 +165,7 @@ pub(super) fn read(what: &str, path: &Path) -> Result<Secret, ConfigError> {
         if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX {
             return Err(io::Error::other("it must be a regular file of at most 1 MiB"));
         }
-        let mut bytes = Vec::new();
-        File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
+        let mut bytes = durable::read_small(path, FILE_BYTES_MAX)?;
         if bytes.starts_with(BYTE_ORDER_MARK) {
             bytes.drain(..BYTE_ORDER_MARK.len());
         }

@@ -196,7 +196,7 @@ async fn long_error_message_and_long_headers_do_not_break_the_connection() {
         Connection::open(&server.address(), &identity(), Instant::now() + TIMEOUT).await.expect("connects");
     let error = call_slow(connection.service()).await.expect_err("refused");
     assert_eq!(error.code(), tonic::Code::InvalidArgument);
-    assert!(error.message().ends_with("ü…"), "{}", error.message().len());
+    assert!(error.message().contains("ü…ü"), "{}", error.message().len());
     let mut client = tonic::client::Grpc::new(connection.service());
     client.ready().await.expect("connected");
     let mut request = tonic::Request::new(());

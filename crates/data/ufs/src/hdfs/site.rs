@@ -80,7 +80,7 @@ pub(super) fn default_dir() -> Option<PathBuf> {
 
 /// Parses one site file. External entities are files relative to its directory.
 fn properties(path: &Path) -> Result<Vec<(String, String)>, String> {
-    let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
+    let text = durable::read_small_text(path).map_err(|error| error.to_string())?;
     // The parser borrows the text of entities, so each one is loaded between two passes. A missing file is `None`.
     let mut entities = BTreeMap::<String, Option<String>>::new();
     loop {
@@ -98,7 +98,7 @@ fn properties(path: &Path) -> Result<Vec<(String, String)>, String> {
         };
         let Some(uri) = missing_entity.take() else { return parsed.map_err(|error| error.to_string()) };
         let file = path.with_file_name(&uri);
-        let content = file.exists().then(|| std::fs::read_to_string(&file)).transpose();
+        let content = file.exists().then(|| durable::read_small_text(&file)).transpose();
         entities.insert(uri, content.map_err(|error| format!("{}: {error}", file.display()))?);
     }
 }

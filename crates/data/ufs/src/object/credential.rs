@@ -8,8 +8,10 @@ mod cache;
 mod chain;
 mod cvm;
 mod google;
+mod instance;
 mod process;
 mod profile;
+mod sso;
 mod sts;
 #[cfg(test)]
 mod tests;
@@ -35,8 +37,7 @@ use cvm::CvmRole;
 use http::{Request, Response};
 use reqsign_aws_v4 as aws;
 use reqsign_core::time::Timestamp;
-use reqsign_core::{Context, Env, HttpSend, OsEnv};
-use reqsign_file_read_tokio::TokioFileRead;
+use reqsign_core::{Context, Env, FileRead, HttpSend, OsEnv};
 use reqsign_tencent_cos as tencent;
 use std::collections::HashMap;
 use std::fmt;
@@ -54,7 +55,20 @@ const INSTANCE_ROLE: &str = "instance role";
 ///
 /// It cannot run commands, because a property may name a Google credential file, which may name a program.
 pub(super) fn context(network: &Arc<dyn Transport>) -> Context {
-    Context::new().with_file_read(TokioFileRead).with_http_send(ProviderClient(network.clone())).with_env(OsEnv)
+    Context::new().with_file_read(SmallFiles).with_http_send(ProviderClient(network.clone())).with_env(OsEnv)
+}
+
+/// Reads the keys and tokens that providers name.
+#[derive(Debug)]
+struct SmallFiles;
+
+impl FileRead for SmallFiles {
+    async fn file_read(&self, path: &str) -> reqsign_core::Result<Vec<u8>> {
+        let path = PathBuf::from(path);
+        let read = tokio::task::spawn_blocking(move || durable::read_small(&path, durable::SMALL_FILE_BYTES_MAX)).await;
+        let content = read.map_err(std::io::Error::from).flatten();
+        content.map_err(|error| reqsign_core::Error::unexpected("failed to read file").with_source(error))
+    }
 }
 
 /// Sends the requests of credential providers with the store's proxy and CA certificates.
@@ -125,7 +139,7 @@ fn aws_chain(sources: &[CredentialSource], key: Option<&Credential>, region: &st
         Provider::new("container or pod identity", aws::ECSCredentialProvider::new())
             .configured_by(&["AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"])
     };
-    let instance = || Provider::new(INSTANCE_ROLE, aws::IMDSv2CredentialProvider::new()).probed();
+    let instance = || Provider::new(INSTANCE_ROLE, instance::InstanceRole).probed();
     let mut providers = Vec::new();
     for source in or_default(sources, key) {
         match source {

@@ -4,14 +4,17 @@
 //! because a signed request must not go to another host.
 
 mod addresses;
+mod proxies;
 mod sending;
 mod socket;
+mod trust;
+
+pub(super) use trust::{Bundle, read_bundle};
 
 use super::fail::{unreachable, with_causes};
 use super::options::Proxy;
 use super::part::Part;
 use super::relay::LiveBody;
-use super::s3::host_of;
 use super::transport::content_length;
 use crate::error::Failure;
 use crate::flow::Watch;
@@ -20,7 +23,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use http::{Request, Response};
-use reqwest::{Certificate, ClientBuilder};
+use reqwest::ClientBuilder;
 use sending::Sending;
 use std::convert::identity;
 use std::error::Error;
@@ -67,43 +70,29 @@ pub(super) async fn buffer(response: Response<Body>) -> Result<Response<Bytes>, 
 
 /// Creates the client for the bucket at `url`. Fails if `url` needs TLS and the host has no CA certificates.
 pub(super) fn client(url: &str, proxy: Option<&Proxy>) -> Result<Arc<dyn Transport>, String> {
-    client_trusting(url, proxy, &[])
+    client_trusting(url, proxy, &Bundle::new())
 }
 
-/// Reads the CA certificates in a PEM file.
-pub(super) fn read_ca_bundle(path: &str) -> Result<Vec<Certificate>, String> {
-    let pem = std::fs::read(path).map_err(|error| format!("cannot read the CA bundle {path}: {error}"))?;
-    let certificates = Certificate::from_pem_bundle(&pem).ok().filter(|certificates| !certificates.is_empty());
-    certificates.ok_or_else(|| format!("the CA bundle {path} has no valid PEM certificates"))
-}
-
-/// Creates a client that trusts `authorities` besides the host's.
-pub(super) fn client_trusting(
-    url: &str,
-    proxy: Option<&Proxy>,
-    authorities: &[Certificate],
-) -> Result<Arc<dyn Transport>, String> {
+/// Creates a client that trusts the certificates of `bundle` besides the host's.
+pub(super) fn client_trusting(url: &str, proxy: Option<&Proxy>, bundle: &Bundle) -> Result<Arc<dyn Transport>, String> {
     // This fails only if the same provider is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
+    let tls = (!bundle.is_empty()).then(|| trust::client_config(bundle)).transpose();
+    let tls = tls.map_err(|error| format!("cannot use the CA bundle: {error}"))?;
     let addresses = Addresses::default();
     let builder = || {
         let learner = addresses.clone();
         let connect = move |connecting| learner.clone().learn_from(socket::configure(connecting), socket::peer_of);
         let builder = reqwest::Client::builder()
             .redirect(reqwest::redirect::Policy::none())
-            .tls_certs_merge(authorities.iter().cloned())
+            .proxy(proxies::choose(url, proxy))
             .connect_timeout(CONNECT_TIMEOUT)
             .pool_idle_timeout(IDLE_TIMEOUT)
             .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX)
             .dns_resolver(addresses.clone())
             .connector_layer(MapFutureLayer::new(connect))
             .tcp_nodelay(true);
-        let Some(Proxy(proxy)) = proxy.cloned() else { return builder };
-        // Requests to an instance's metadata service must not go through the proxy.
-        let host = host_of(url);
-        builder.proxy(reqwest::Proxy::custom(move |url| {
-            (url.scheme() == "https" || url.host_str() == host.as_deref()).then(|| proxy.clone())
-        }))
+        if let Some(tls) = &tls { builder.tls_backend_preconfigured(tls.clone()) } else { builder }
     };
     let build = |configure: fn(ClientBuilder) -> ClientBuilder| match configure(builder()).build() {
         Err(_) if url.starts_with("http://") => configure(builder()).tls_certs_only([]).build(),
@@ -162,6 +151,9 @@ impl Transport for Network {
 fn no_answer(host: &str, error: &reqwest::Error) -> Failure {
     let remedy = match tls_error(error) {
         Some(rustls::Error::InvalidMessage(_)) => "; this port does not use TLS, so start the endpoint with http://",
+        Some(error) if trust::is_ca_as_server(error) => {
+            "; the server's certificate is a CA's own, so name it in AWS_CA_BUNDLE for S3, or issue one with CA:FALSE"
+        }
         Some(rustls::Error::InvalidCertificate(_)) => {
             "; use the host name in the certificate, and name its CA in SSL_CERT_FILE or, for S3, AWS_CA_BUNDLE"
         }

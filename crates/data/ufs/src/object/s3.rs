@@ -180,6 +180,15 @@ pub(super) fn host_of(endpoint: &str) -> Option<String> {
     uri.host().filter(|host| is_http && !host.is_empty()).map(str::to_owned)
 }
 
+fn ca_bundle(config: &AwsConfig) -> Result<network::Bundle, String> {
+    if let Some(path) = config.setting("ca_bundle") {
+        return network::read_bundle(&path);
+    }
+    // This variable is often set for other programs, and may name a directory or a missing file.
+    let bundle = config.variable("REQUESTS_CA_BUNDLE").and_then(|path| network::read_bundle(&path).ok());
+    Ok(bundle.unwrap_or_default())
+}
+
 impl ObjectStore {
     /// Opens an S3 bucket without sending a request. Fails on unusable settings.
     pub fn s3(options: S3Options) -> Result<ObjectStore, UfsError> {
@@ -188,9 +197,8 @@ impl ObjectStore {
             AwsConfig::read(with_aws_profile(Context::new().with_env(OsEnv), options.common.profile.as_deref()));
         let address = options.address(&config).map_err(|reason| bad_setting(&uri, reason))?;
         let (key, common) = (options.credential.as_ref(), options.common);
-        let authorities = config.setting("ca_bundle").map(|path| network::read_ca_bundle(&path)).transpose();
-        let authorities = authorities.map_err(|reason| bad_setting(&uri, reason))?.unwrap_or_default();
-        let network = network::client_trusting(&address.url, common.proxy.as_ref(), &authorities)
+        let bundle = ca_bundle(&config).map_err(|reason| bad_setting(&uri, reason))?;
+        let network = network::client_trusting(&address.url, common.proxy.as_ref(), &bundle)
             .map_err(|reason| bad_setting(&uri, reason))?;
         let region = Region::new(&address.region, &address.url);
         let context = with_aws_profile(credential::context(&network), common.profile.as_deref());

@@ -73,11 +73,21 @@ impl Bucket {
 
     /// Returns whether any key begins with `dir`. Unlike HEAD, this fails if the bucket is missing.
     pub(super) async fn has_dir(&self, verb: Verb, dir: &Key) -> Result<bool, UfsError> {
-        let listing = Listing { bucket: self, verb, prefix: dir, depth: Depth::Tree };
+        match self.has_entries(verb, dir, Depth::Tree).await {
+            // A policy that gives each user a folder allows the levels above it to be listed only with a delimiter.
+            Err(error) if verb == Verb::Check && matches!(error.failure(), Failure::Refused { .. }) => {
+                Box::pin(self.has_entries(verb, dir, Depth::Level)).await
+            }
+            outcome => outcome,
+        }
+    }
+
+    async fn has_entries(&self, verb: Verb, dir: &Key, depth: Depth) -> Result<bool, UfsError> {
+        let listing = Listing { bucket: self, verb, prefix: dir, depth };
         if self.order() != Order::Names && !listing.first_entries().await?.is_empty() {
             return Ok(true);
         }
-        Ok(self.order() == Order::Names && !self.scan(verb, dir, Depth::Tree, None, 1).await?.objects.is_empty())
+        Ok(self.order() == Order::Names && !self.scan(verb, dir, depth, None, 1).await?.objects.is_empty())
     }
 }
 

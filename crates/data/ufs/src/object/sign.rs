@@ -114,7 +114,7 @@ impl Signer {
         }
     }
 
-    fn s3_region(&self) -> Option<&Region> {
+    pub(super) fn s3_region(&self) -> Option<&Region> {
         if let Signer::V4 { variant: Variant::S3, region, .. } = self { Some(region) } else { None }
     }
 

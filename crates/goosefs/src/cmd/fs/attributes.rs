@@ -1,6 +1,6 @@
 //! `goosefs fs chmod`, `chown` and `chgrp`
 
-use crate::cmd::{CommandResult, Context, PathArg, account_names};
+use crate::cmd::{CommandResult, Context, PathArg, account_names, place};
 use client::SetAttributes;
 use client::files::Change;
 use std::process::ExitCode;
@@ -12,7 +12,7 @@ pub struct ChmodArgs {
     /// Octal mode, such as 644, 1777 (sticky) or 2770 (setgid)
     #[arg(value_parser = parse_mode)]
     mode: Mode,
-    #[arg(value_name = "PATH")]
+    #[arg(value_name = "PATH", value_parser = place::explicit)]
     pub(super) path: PathArg,
     /// Apply recursively
     #[arg(short = 'R', long)]
@@ -25,7 +25,7 @@ pub struct ChownArgs {
     /// A user, or user:group. Write a colon within a name as `\:`
     #[arg(value_name = "OWNER[:GROUP]", value_parser = parse_owner)]
     owner: (String, Option<String>),
-    #[arg(value_name = "PATH")]
+    #[arg(value_name = "PATH", value_parser = place::explicit)]
     pub(super) path: PathArg,
     /// Apply recursively
     #[arg(short = 'R', long)]
@@ -36,7 +36,7 @@ pub struct ChownArgs {
 #[command(after_help = "Example:\n  goosefs fs chgrp -R team /data")]
 pub struct ChgrpArgs {
     group: String,
-    #[arg(value_name = "PATH")]
+    #[arg(value_name = "PATH", value_parser = place::explicit)]
     pub(super) path: PathArg,
     /// Apply recursively
     #[arg(short = 'R', long)]

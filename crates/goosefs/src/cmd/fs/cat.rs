@@ -1,6 +1,6 @@
 //! `goosefs fs cat`
 
-use crate::cmd::{CommandResult, Context, PathArg};
+use crate::cmd::{CommandResult, Context, PathArg, place};
 use client::Reader;
 use std::io::Write;
 use std::process::ExitCode;
@@ -8,7 +8,7 @@ use std::process::ExitCode;
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Example:\n  goosefs fs cat /data/part-0 | wc -c")]
 pub struct Args {
-    #[arg(required = true, value_name = "PATH")]
+    #[arg(required = true, value_name = "PATH", value_parser = place::any)]
     pub(super) paths: Vec<PathArg>,
 }
 

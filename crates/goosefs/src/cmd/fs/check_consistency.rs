@@ -1,6 +1,6 @@
 //! `goosefs fs checkConsistency`
 
-use crate::cmd::{CommandResult, Context, PathArg};
+use crate::cmd::{CommandResult, Context, PathArg, place};
 use client::{CheckConsistency, Inconsistency};
 use serde_json::json;
 use std::process::ExitCode;
@@ -12,7 +12,7 @@ use std::process::ExitCode;
                         Exits with 1 if inconsistencies remain."
 )]
 pub struct Args {
-    #[arg(value_name = "PATH")]
+    #[arg(value_name = "PATH", value_parser = place::any)]
     pub(super) path: PathArg,
     /// Update GooseFS from the under store, which is never modified
     #[arg(short = 'r', long)]

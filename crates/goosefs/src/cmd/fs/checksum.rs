@@ -1,6 +1,6 @@
 //! `goosefs fs checksum`
 
-use crate::cmd::{CommandResult, Context, PathArg};
+use crate::cmd::{CommandResult, Context, PathArg, place};
 use crate::progress;
 use anyhow::bail;
 use client::Reader;
@@ -12,7 +12,7 @@ use std::process::ExitCode;
     after_help = "Example:\n  goosefs fs checksum /data/part-0\n\nPrints:\n  md5sum: 900150983cd24fb0d6963f7d28e17f72\n  crc32c: 364b3fb7\n\nThe CRC32C is shown if one was stored when the file was written. The command fails if the content does not match it."
 )]
 pub struct Args {
-    #[arg(value_name = "PATH")]
+    #[arg(value_name = "PATH", value_parser = place::any)]
     pub(super) path: PathArg,
     /// Print one JSON document
     #[arg(long)]

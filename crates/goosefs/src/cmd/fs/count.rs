@@ -2,7 +2,7 @@
 
 use super::unreadable::Unreadable;
 use super::{walk, wildcard};
-use crate::cmd::{CommandResult, Context, PathArg};
+use crate::cmd::{CommandResult, Context, PathArg, place};
 use crate::{output, progress};
 use client::FileStatus;
 use futures::TryStreamExt;
@@ -14,8 +14,8 @@ use std::pin::pin;
     after_help = "Example:\n  goosefs fs count -h /data\n\nPrints:\n  File Count               Folder Count             Folder Size\n  12                       3                        1.50GB"
 )]
 pub struct Args {
-    #[arg(value_name = "PATH")]
-    path: PathArg,
+    #[arg(value_name = "PATH", value_parser = place::any)]
+    pub(super) path: PathArg,
     /// Show human-readable sizes
     #[arg(short = 'h')]
     human: bool,

@@ -2,7 +2,7 @@
 
 use super::copy::{self, CopyOptions, CopyStats, Location};
 use super::head::parse_size;
-use crate::cmd::{CommandResult, Context};
+use crate::cmd::{CommandResult, Context, place};
 use crate::output;
 use serde_json::json;
 use std::path::Path;
@@ -75,7 +75,9 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
 pub async fn run_from_local(args: &FromLocalArgs, context: &Context) -> CommandResult {
     let FromLocalArgs { copy: LocalArgs { from, to, transfer }, json } = args;
     let from = Location::Local(local_path(from)?);
-    let to = Location::Goose(to.parse().map_err(anyhow::Error::msg)?);
+    let mut to = place::explicit(to).map_err(anyhow::Error::msg)?;
+    let context = &place::translate(vec![&mut to], context).await?;
+    let to = Location::Goose(to);
     let (from_text, to_text) = (from.to_string(), to.to_string());
     let stats =
         copy::run(from, to, CopyOptions { recursive: true, resumable: true, transfer: *transfer }, context).await?;
@@ -88,7 +90,8 @@ pub async fn run_from_local(args: &FromLocalArgs, context: &Context) -> CommandR
 }
 
 pub async fn run_to_local(args: &LocalArgs, context: &Context) -> CommandResult {
-    let from = args.from.parse().map_err(anyhow::Error::msg)?;
+    let mut from = place::any(&args.from).map_err(anyhow::Error::msg)?;
+    let context = &place::translate(vec![&mut from], context).await?;
     let options = CopyOptions { recursive: true, resumable: false, transfer: args.transfer };
     run_copy(Location::Goose(from), Location::Local(local_path(&args.to)?), options, context).await
 }

@@ -1,7 +1,7 @@
 //! `goosefs fs distributedCp` and `distributedMv`
 
 use crate::cmd::job::submit::Options;
-use crate::cmd::{CommandResult, Context, PathArg};
+use crate::cmd::{CommandResult, Context, PathArg, place};
 use client::jobs::{JobKind, NewJob};
 use types::Name;
 
@@ -11,10 +11,10 @@ use types::Name;
                         Examples:\n  goosefs fs distributedCp /data/sales /backup/sales\n  \
                         goosefs fs distributedMv /data/2024 /archive/2024")]
 pub struct Args {
-    #[arg(value_name = "SRC")]
-    from: PathArg,
-    #[arg(value_name = "DST")]
-    to: PathArg,
+    #[arg(value_name = "SRC", value_parser = place::explicit)]
+    pub(super) from: PathArg,
+    #[arg(value_name = "DST", value_parser = place::explicit)]
+    pub(super) to: PathArg,
     /// Replace destination files whose content differs
     #[arg(long)]
     overwrite: bool,

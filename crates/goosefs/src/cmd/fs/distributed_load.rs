@@ -1,7 +1,7 @@
 //! `goosefs fs distributedLoad`
 
 use crate::cmd::job::submit::Options;
-use crate::cmd::{CommandResult, Context, PathArg};
+use crate::cmd::{CommandResult, Context, PathArg, place};
 use crate::settings::text_file;
 use anyhow::{Context as _, anyhow, ensure};
 use clap::builder::NonEmptyStringValueParser;
@@ -18,7 +18,7 @@ use std::time::Duration;
                         goosefs fs distributedLoad --bandwidth 200MB --async --json /data"
 )]
 pub struct Args {
-    #[arg(required_unless_present = "list", value_name = "PATH")]
+    #[arg(required_unless_present = "list", value_name = "PATH", value_parser = place::any)]
     pub(super) paths: Vec<PathArg>,
     /// Local file of up to 16 MiB with one path per line, without wildcards; blank lines and lines that start with # are ignored
     #[arg(long, alias = "index", value_name = "FILE")]
@@ -80,6 +80,11 @@ fn parse_list(text: &str) -> anyhow::Result<Vec<PathArg>> {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
+        ensure!(
+            paths.len() < types::JOB_PATHS_MAX,
+            "a job takes at most {} paths; name their directories, or split the list",
+            types::JOB_PATHS_MAX
+        );
         // Spreadsheets quote cells, and quotes keep a name's trailing spaces.
         let quoted = line.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
         let path = quoted.map_or_else(|| line.to_owned(), |inner| inner.replace("\"\"", "\""));

@@ -2,7 +2,7 @@
 
 use super::unreadable::Unreadable;
 use super::walk;
-use crate::cmd::{CommandResult, Context, PathArg};
+use crate::cmd::{CommandResult, Context, PathArg, place};
 use client::FileStatus;
 use futures::TryStreamExt;
 use serde_json::json;
@@ -15,7 +15,7 @@ use types::{Acl, AclEntry, AclScope, AclTag, Right};
     after_help = "Example:\n  goosefs fs getfacl /data/f\n\nPrints:\n  # file: /data/f\n  # owner: alice\n  # group: staff\n  user::rw-\n  user:bob:rw-\n  group::r--\n  mask::rw-\n  other::---"
 )]
 pub struct Args {
-    #[arg(required = true, value_name = "PATH")]
+    #[arg(required = true, value_name = "PATH", value_parser = place::any)]
     pub(super) paths: Vec<PathArg>,
     /// Also show everything below a directory
     #[arg(short = 'R', long)]
@@ -31,11 +31,11 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
     let format = if args.json { format_json } else { format_text };
     for PathArg { path, .. } in &args.paths {
         let Some((status, acl)) = unreadable.tolerate(fs.status_with_acl(path, None).await)? else { continue };
-        writeln!(std::io::stdout(), "{}", format(&status, &acl))?;
+        writeln!(crate::streams::stdout(), "{}", format(&status, &acl))?;
         if args.recursive && status.folder {
             let mut entries = pin!(unreadable.skip(walk::with_acls(&fs, status.path, None, walk::OnVanished::Skip)));
             while let Some((status, acl)) = entries.try_next().await? {
-                writeln!(std::io::stdout(), "{}", format(&status, &acl))?;
+                writeln!(crate::streams::stdout(), "{}", format(&status, &acl))?;
             }
         }
     }

@@ -1,7 +1,7 @@
 //! `goosefs fs grant`
 
 use super::attributes::parse_owner;
-use crate::cmd::{CommandResult, Context, PathArg, account_names};
+use crate::cmd::{CommandResult, Context, PathArg, account_names, place};
 use client::Team;
 use std::process::ExitCode;
 use ufs::StoreUri;
@@ -14,8 +14,8 @@ pub struct Args {
     /// The new owner, and the group that may read and write
     #[arg(value_name = "OWNER:GROUP", value_parser = parse_team)]
     team: Team,
-    #[arg(value_name = "PATH")]
-    path: PathArg,
+    #[arg(value_name = "PATH", value_parser = place::explicit)]
+    pub(super) path: PathArg,
     /// Also let user:NAME or group:NAME read; can be repeated
     #[arg(long = "reader", value_name = "READER", value_parser = parse_reader)]
     readers: Vec<Reader>,
@@ -60,13 +60,12 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
              Change them with `goosefs fs chown -R` and `goosefs fs chmod -R`."
         );
     }
-    let entry = format!("group:{}:--x", account_names::escape(group));
-    // A shell would remove the backslash.
-    let entry = if group.contains(':') { format!("'{entry}'") } else { entry };
+    let entry = types::shell_word(format!("group:{}:--x", account_names::escape(group)));
     for ancestor in closed {
         eprintln!(
             "The team and its readers also need to traverse {ancestor}. Admit each of them, as in: \
-             goosefs fs setfacl -m {entry} {ancestor}"
+             goosefs fs setfacl -m {entry} {}",
+            types::shell_word(ancestor.as_str())
         );
     }
     Ok(ExitCode::SUCCESS)

@@ -1,6 +1,6 @@
 //! `goosefs fs location`
 
-use crate::cmd::{CommandResult, Context, PathArg};
+use crate::cmd::{CommandResult, Context, PathArg, place};
 use client::FileStatus;
 use serde_json::json;
 use std::process::ExitCode;
@@ -10,7 +10,7 @@ use std::process::ExitCode;
     after_help = "Example:\n  goosefs fs location /data/part-0\n\nPrints each block and the workers that hold it:\n  /data/part-0 with file id 134217727 is on workers:\n  blk-117440512  0+67108864  h1:9203, h2:9203"
 )]
 pub struct Args {
-    #[arg(value_name = "PATH")]
+    #[arg(value_name = "PATH", value_parser = place::any)]
     pub(super) path: PathArg,
     /// Print one JSON document
     #[arg(long)]

@@ -3,7 +3,7 @@
 use super::unreadable::Unreadable;
 use super::walk::{self, Listed, OnVanished};
 use super::wildcard;
-use crate::cmd::{CommandResult, Context, PathArg};
+use crate::cmd::{CommandResult, Context, PathArg, place};
 use crate::output;
 use clap::ValueEnum;
 use client::{FileStatus, FileSystem, Freshness};
@@ -22,8 +22,8 @@ use types::{Acl, GfsPath, UnixMs};
     after_help = "Examples:\n  goosefs fs ls /data\n  goosefs fs ls -R -h --sort size -r /data\n  goosefs fs ls '/data/part-*'\n\nPrints permissions (+ marks an ACL), owner, group, size (entries of a directory), persistence, modification time, percent cached (DIR for a directory) and path:\n  -rw-r--r--  alice  staff  1048576  PERSISTED 11-22-2026 19:17:39:123 100% /f"
 )]
 pub struct Args {
-    #[arg(value_name = "PATH")]
-    path: PathArg,
+    #[arg(value_name = "PATH", value_parser = place::any)]
+    pub(super) path: PathArg,
     /// List subdirectories recursively
     #[arg(short = 'R', long)]
     recursive: bool,
@@ -100,7 +100,7 @@ async fn entries(
 /// Prints the entries as they arrive or, if sorting is requested, after all have arrived.
 async fn print_entries(args: &Args, entries: impl Stream<Item = client::Result<Listed>>) -> CommandResult {
     let zone = TimeZone::system();
-    let mut out = std::io::BufWriter::new(std::io::stdout().lock());
+    let mut out = std::io::BufWriter::new(crate::streams::stdout());
     let unreadable = Unreadable::default();
     let mut entries = pin!(unreadable.skip(entries));
     if args.sort.is_some() || args.reverse {
@@ -144,7 +144,7 @@ fn format_entry(args: &Args, (status, acl): &Listed, zone: &TimeZone) -> String 
         Timestamp::CreationTime => status.created,
         Timestamp::LastModificationTime => status.modified,
     };
-    format_text(status, acl, timestamp, args.human, zone)
+    crate::streams::one_line(format_text(status, acl, timestamp, args.human, zone))
 }
 
 fn format_text(status: &FileStatus, acl: &Acl, timestamp: UnixMs, human: bool, zone: &TimeZone) -> String {

@@ -1,7 +1,7 @@
 //! `goosefs fs mkdir`
 
 use super::many;
-use crate::cmd::{CommandResult, Context, PathArg};
+use crate::cmd::{CommandResult, Context, PathArg, place};
 use crate::settings::roles;
 use client::MakeDirectory;
 use futures::stream;
@@ -10,7 +10,7 @@ use types::{GfsPath, Mode};
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Example:\n  goosefs fs mkdir /data/a/b /data/c")]
 pub struct Args {
-    #[arg(required = true, value_name = "PATH")]
+    #[arg(required = true, value_name = "PATH", value_parser = place::explicit)]
     pub(super) paths: Vec<PathArg>,
     /// Succeed if a directory already exists
     #[arg(short = 'p', long)]

@@ -1,7 +1,7 @@
 //! `goosefs fs mv`
 
 use super::tree_progress;
-use crate::cmd::{CommandResult, Context, PathArg};
+use crate::cmd::{CommandResult, Context, PathArg, place};
 use std::process::ExitCode;
 use types::Name;
 
@@ -10,9 +10,9 @@ use types::Name;
     after_help = "Examples:\n  goosefs fs mv /data/a /data/b\n  goosefs fs mv /data/a /archive        into the directory, if /archive is one"
 )]
 pub struct Args {
-    #[arg(value_name = "SOURCE")]
+    #[arg(value_name = "SOURCE", value_parser = place::explicit)]
     pub(super) from: PathArg,
-    #[arg(value_name = "DESTINATION")]
+    #[arg(value_name = "DESTINATION", value_parser = place::explicit)]
     pub(super) to: PathArg,
 }
 

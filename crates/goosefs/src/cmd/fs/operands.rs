@@ -1,7 +1,7 @@
 //! Runs an `fs` command on the paths that its wildcards match.
 
 use super::{Command, typos, wildcard};
-use crate::cmd::{CommandResult, Context, PathArg};
+use crate::cmd::{CommandResult, Context, PathArg, place};
 use std::process::ExitCode;
 use types::GfsPath;
 
@@ -13,11 +13,24 @@ enum Operands<'a> {
     Move(&'a mut PathArg, &'a mut PathArg),
     Existing(&'a mut Vec<PathArg>),
     ToCreate(&'a mut Vec<PathArg>),
-    Unchanged,
+    /// The command takes these paths as they are, or expands them itself.
+    Unchanged(Vec<&'a mut PathArg>),
+}
+
+impl<'a> Operands<'a> {
+    fn into_paths(self) -> Vec<&'a mut PathArg> {
+        match self {
+            Operands::One(path) => vec![path],
+            Operands::Move(from, to) => vec![from, to],
+            Operands::Existing(paths) | Operands::ToCreate(paths) => paths.iter_mut().collect(),
+            Operands::Unchanged(paths) => paths,
+        }
+    }
 }
 
 impl Command {
     pub async fn run(mut self, context: &Context) -> CommandResult {
+        let context = &place::translate(self.operands().into_paths(), context).await?;
         match self.operands() {
             Operands::One(path) => {
                 let matches = wildcard::existing(&context.connect_at(&[path]).await?, path).await?;
@@ -46,7 +59,7 @@ impl Command {
                 }
                 typos::warn(&fs, paths.iter().map(|path| &path.path)).await;
             }
-            Operands::Unchanged => {}
+            Operands::Unchanged(_) => {}
         }
         Box::pin(self.run_once(context)).await
     }
@@ -95,29 +108,35 @@ impl Command {
             Command::Touch(args) => Operands::ToCreate(&mut args.paths),
             Command::Mv(args) => Operands::Move(&mut args.from, &mut args.to),
             // These commands expand wildcards themselves, to give one result for all matches.
+            Command::Count(args) => Operands::Unchanged(vec![&mut args.path]),
+            Command::Ls(args) => Operands::Unchanged(vec![&mut args.path]),
+            Command::Verify(args) => Operands::Unchanged(vec![&mut args.path]),
+            // These commands find the cluster of each path themselves.
             Command::CopyFromLocal(_)
             | Command::CopyToLocal(_)
-            | Command::Count(_)
             | Command::Cp(_)
             | Command::Du(_)
+            | Command::Free(_)
             | Command::Load(_)
-            | Command::Ls(_)
-            | Command::Verify(_) => Operands::Unchanged,
-            // These commands first find the cluster of each path.
-            Command::Free(_) | Command::LoadMetadata(_) | Command::Pin(_) | Command::Unpin(_) => Operands::Unchanged,
+            | Command::LoadMetadata(_)
+            | Command::Pin(_)
+            | Command::Unpin(_) => Operands::Unchanged(Vec::new()),
             // One job has one source.
-            Command::DistributedCp(_) | Command::DistributedMv(_) => Operands::Unchanged,
+            Command::DistributedCp(args) | Command::DistributedMv(args) => {
+                Operands::Unchanged(vec![&mut args.from, &mut args.to])
+            }
             // These commands take their path literally: a sync point may outlive its directory.
-            Command::GetTtl(_) | Command::StopSync(_) => Operands::Unchanged,
+            Command::GetTtl(args) => Operands::Unchanged(args.path.iter_mut().collect()),
+            Command::StopSync(args) => Operands::Unchanged(vec![&mut args.path]),
             // A grant creates its directory, and replaces too much to be applied to a pattern.
-            Command::Grant(_) => Operands::Unchanged,
+            Command::Grant(args) => Operands::Unchanged(vec![&mut args.path]),
             // These commands take no path.
             Command::FreeWorker(_)
             | Command::GetSyncPathList(_)
             | Command::GetCapacityBytes(_)
             | Command::Leader(_)
             | Command::MasterInfo(_)
-            | Command::GetUsedBytes(_) => Operands::Unchanged,
+            | Command::GetUsedBytes(_) => Operands::Unchanged(Vec::new()),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! `goosefs fs persist`
 
 use super::walk;
-use crate::cmd::{CommandResult, Context, PathArg};
+use crate::cmd::{CommandResult, Context, PathArg, place};
 use crate::progress;
 use crate::settings::value::duration;
 use client::{FileStatus, FileSystem};
@@ -23,7 +23,7 @@ const MISSING_BLOCK_FAILURES: u32 = 10;
     after_help = "A file that cannot be persisted, such as one that is still open, does not stop the others. It is reported at the end, and the exit code is 1.\n\nExample:\n  goosefs fs persist -t 5min /data/results"
 )]
 pub struct Args {
-    #[arg(required = true, value_name = "PATH")]
+    #[arg(required = true, value_name = "PATH", value_parser = place::explicit)]
     pub(super) paths: Vec<PathArg>,
     /// How long to wait for one file while no upload advances
     #[arg(short = 't', long, value_name = "TIME", default_value = "20min", value_parser = parse_time)]

@@ -1,7 +1,7 @@
 //! `goosefs fs rm`
 
 use super::{many, tree_progress};
-use crate::cmd::{CommandResult, Context, PathArg};
+use crate::cmd::{CommandResult, Context, PathArg, place};
 use crate::settings::Source;
 use client::Remove;
 use futures::{StreamExt, stream};
@@ -14,7 +14,7 @@ const UNCHECKED: &str = "goosefs.user.file.delete.unchecked";
     after_help = "Examples:\n  goosefs fs rm /data/f\n  goosefs fs rm -R /data/old\n  goosefs fs rm --goosefsOnly /data/f    the under store keeps its copy"
 )]
 pub struct Args {
-    #[arg(required = true, value_name = "PATH")]
+    #[arg(required = true, value_name = "PATH", value_parser = place::explicit)]
     pub(super) paths: Vec<PathArg>,
     /// Delete directories and their contents
     #[arg(short = 'R', long, short_alias = 'r')]

@@ -1,6 +1,6 @@
 //! `goosefs fs setReplication`
 
-use crate::cmd::{CommandResult, Context, PathArg};
+use crate::cmd::{CommandResult, Context, PathArg, place};
 use client::jobs::SetReplication;
 use std::process::ExitCode;
 
@@ -11,7 +11,7 @@ use std::process::ExitCode;
                         goosefs fs setReplication -R --min 0 --max -1 /data/hot"
 )]
 pub struct Args {
-    #[arg(value_name = "PATH")]
+    #[arg(value_name = "PATH", value_parser = place::any)]
     pub(super) path: PathArg,
     /// Minimum number of cached copies of each block
     #[arg(long, value_name = "N")]

@@ -1,6 +1,6 @@
 //! `goosefs fs setfacl`
 
-use crate::cmd::{CommandResult, Context, PathArg, account_names};
+use crate::cmd::{CommandResult, Context, PathArg, account_names, place};
 use std::process::ExitCode;
 use types::{AclAction, AclChange, AclEntry, AclError, AclScope};
 
@@ -10,7 +10,7 @@ use types::{AclAction, AclChange, AclEntry, AclError, AclScope};
     after_help = "Examples:\n  goosefs fs setfacl -m user:bob:rw- /data/f\n  goosefs fs setfacl -R -m g:guests:rX,d:g:guests:rX /data\n  goosefs fs setfacl -x user:bob /data/f\n\nSPEC is a comma-separated list of [default:]user|group|mask|other:[NAME]:PERMISSIONS. Each keyword can be shortened to its first letter. X grants execute permission only on directories and executable files."
 )]
 pub struct Args {
-    #[arg(required = true, value_name = "PATH")]
+    #[arg(required = true, value_name = "PATH", value_parser = place::explicit)]
     pub(super) paths: Vec<PathArg>,
     /// Add or replace entries
     #[arg(short = 'm', long, value_name = "SPEC", group = "action", value_parser = parse_entries)]

@@ -1,7 +1,7 @@
 //! `goosefs fs stat`
 
 use super::ls;
-use crate::cmd::{CommandResult, Context, PathArg};
+use crate::cmd::{CommandResult, Context, PathArg, place};
 use crate::output;
 use client::{CachedBlock, FileStatus, FileSystem};
 use jiff::tz::TimeZone;
@@ -15,7 +15,7 @@ use types::BlockId;
     after_help = "Examples:\n  goosefs fs stat /data/part-0\n  goosefs fs stat --check_replicas=2 /data/part-0     query the workers for cached bytes"
 )]
 pub struct Args {
-    #[arg(value_name = "PATH")]
+    #[arg(value_name = "PATH", value_parser = place::any)]
     pub(super) path: PathArg,
     /// If N is 1 or more, query the workers for the cached bytes of each block
     #[arg(long = "check_replicas", value_name = "N", default_value_t = 0)]

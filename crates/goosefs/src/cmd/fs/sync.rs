@@ -1,6 +1,6 @@
 //! `goosefs fs startSync`, `stopSync` and `getSyncPathList`
 
-use crate::cmd::{CommandResult, Context, PathArg};
+use crate::cmd::{CommandResult, Context, PathArg, place};
 use crate::output;
 use client::SyncPoint;
 use serde_json::json;
@@ -13,7 +13,7 @@ use std::process::ExitCode;
                         Example:\n  goosefs fs startSync --prefetch /lake/events"
 )]
 pub struct StartArgs {
-    #[arg(value_name = "PATH")]
+    #[arg(value_name = "PATH", value_parser = place::any)]
     pub(super) path: PathArg,
     /// Load new and overwritten files into the cache as they appear
     #[arg(long)]
@@ -23,8 +23,8 @@ pub struct StartArgs {
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Example:\n  goosefs fs stopSync /lake/events")]
 pub struct StopArgs {
-    #[arg(value_name = "PATH")]
-    path: PathArg,
+    #[arg(value_name = "PATH", value_parser = place::any)]
+    pub(super) path: PathArg,
 }
 
 #[derive(clap::Args, Debug)]

@@ -2,14 +2,14 @@
 
 use super::cat::print_rest;
 use super::head::parse_size;
-use crate::cmd::{CommandResult, Context, PathArg};
+use crate::cmd::{CommandResult, Context, PathArg, place};
 use std::io::Write;
 use std::process::ExitCode;
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Example:\n  goosefs fs tail -c 4KB /logs/today")]
 pub struct Args {
-    #[arg(value_name = "PATH")]
+    #[arg(value_name = "PATH", value_parser = place::any)]
     pub(super) path: PathArg,
     /// Number of bytes to print
     #[arg(short = 'c', long = "bytes", value_name = "SIZE", default_value = "1KB", value_parser = parse_size)]

@@ -1,6 +1,6 @@
 //! `goosefs fs test`
 
-use crate::cmd::{CommandResult, Context, PathArg};
+use crate::cmd::{CommandResult, Context, PathArg, place};
 use client::FileStatus;
 use futures::TryStreamExt;
 use std::pin::pin;
@@ -9,7 +9,7 @@ use std::process::ExitCode;
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Example:\n  goosefs fs test -f /data/_SUCCESS && echo done")]
 pub struct Args {
-    #[arg(value_name = "PATH")]
+    #[arg(value_name = "PATH", value_parser = place::any)]
     pub(super) path: PathArg,
     #[command(flatten)]
     condition: Condition,

@@ -1,6 +1,6 @@
 //! `goosefs fs setTtl`, `unsetTtl` and `getTtl`
 
-use crate::cmd::{CommandResult, Context, PathArg};
+use crate::cmd::{CommandResult, Context, PathArg, place};
 use crate::output;
 use crate::settings::value::duration;
 use client::{FileSystem, TtlAction, TtlRule};
@@ -16,7 +16,7 @@ use types::GfsPath;
                         Examples:\n  goosefs fs setTtl /lake/events 7d\n  goosefs fs setTtl --action delete /lake/tmp 12h"
 )]
 pub struct SetArgs {
-    #[arg(value_name = "PATH")]
+    #[arg(value_name = "PATH", value_parser = place::explicit)]
     pub(super) path: PathArg,
     #[command(flatten)]
     rule: Rule,
@@ -53,7 +53,7 @@ enum Action {
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Example:\n  goosefs fs unsetTtl /lake/events")]
 pub struct UnsetArgs {
-    #[arg(value_name = "PATH")]
+    #[arg(value_name = "PATH", value_parser = place::explicit)]
     pub(super) path: PathArg,
 }
 
@@ -61,8 +61,8 @@ pub struct UnsetArgs {
 #[command(after_help = "Examples:\n  goosefs fs getTtl /lake/events/part-0\n  goosefs fs getTtl")]
 pub struct GetArgs {
     /// Omit to list all TTLs
-    #[arg(value_name = "PATH")]
-    path: Option<PathArg>,
+    #[arg(value_name = "PATH", value_parser = place::any)]
+    pub(super) path: Option<PathArg>,
     /// Print one JSON document per line
     #[arg(long)]
     json: bool,

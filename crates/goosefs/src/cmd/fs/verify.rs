@@ -3,7 +3,7 @@
 use super::checksum::{corruption_message, crc32c_of};
 use super::unreadable::Unreadable;
 use super::{many, walk, wildcard};
-use crate::cmd::{CommandResult, Context, PathArg};
+use crate::cmd::{CommandResult, Context, PathArg, place};
 use crate::{output, progress};
 use client::{FileStatus, FileSystem};
 use futures::{StreamExt, TryStreamExt};
@@ -19,8 +19,8 @@ const MAX_CONCURRENT_FILES: usize = 8;
     after_help = "Examples:\n  goosefs fs verify /data/model.bin\n  goosefs fs verify /data            verify a directory recursively\n\nReads each file and compares it with the checksum stored when it was written. Files loaded from an under store have no checksum and are only checked for readability. Exits with 1 if a file is corrupt or unreadable."
 )]
 pub struct Args {
-    #[arg(value_name = "PATH")]
-    path: PathArg,
+    #[arg(value_name = "PATH", value_parser = place::any)]
+    pub(super) path: PathArg,
     /// Print one JSON document
     #[arg(long)]
     json: bool,

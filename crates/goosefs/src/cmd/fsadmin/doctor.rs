@@ -20,20 +20,27 @@ mod speed;
 mod storage;
 mod stores;
 mod sync;
+mod unmounted;
 mod upgrade;
 mod writes;
+mod zone;
 
 use crate::cmd::local::connectable_address;
-use crate::cmd::place::Place;
+use crate::cmd::ns::StoreOptions;
+use crate::cmd::place::{self, Place};
+use crate::cmd::top::advice;
 use crate::cmd::{CommandResult, Context};
 use clap::ValueEnum;
 use client::{ClientConfig, FileSystem};
 use master::{Doctor, DoctorFinding};
 use proto::admin::Server;
 use serde_json::json;
+use std::path::Path;
 use std::process::ExitCode;
 use tokio::sync::OnceCell;
 use types::{Clock, GfsPath};
+
+const STORE_HEADING: &str = "Options that check a store directly, even if it is mounted";
 
 #[derive(clap::Args, Debug)]
 #[command(
@@ -53,15 +60,20 @@ pub struct Args {
 
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Examples:\n  goosefs doctor\n  goosefs doctor /lake/sales/part-0\n  goosefs doctor ~/data             the cluster behind a mount\n\nExits with 1 if it finds a problem. `goosefs fsadmin doctor` runs single checks."
+    after_help = "Examples:\n  goosefs doctor\n  goosefs doctor /lake/sales/part-0\n  goosefs doctor ~/data             the cluster behind a mount\n  goosefs doctor s3://bucket/prefix  a store, before it is mounted\n\nExits with 1 if it finds a problem. `goosefs fsadmin doctor` runs single checks."
 )]
 pub struct PathArgs {
-    /// Also read this path, and check only its store from the workers. It may be a local path on a mount
+    /// Also read this path, and check only its store from the workers. It may be a local path on a mount, or a store's URI
     #[arg(value_name = "PATH")]
     place: Option<Place>,
     /// Print one JSON document
     #[arg(long)]
     json: bool,
+    /// Also run the checks of runUfsTests, which write about 300 MB below a new directory of the store and delete it
+    #[arg(long, help_heading = STORE_HEADING)]
+    write: bool,
+    #[command(flatten, next_help_heading = STORE_HEADING)]
+    store: StoreOptions,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum, Debug)]
@@ -137,18 +149,43 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
     Ok(print(&findings, args.json))
 }
 
-pub async fn run_at(args: &PathArgs, context: &Context) -> CommandResult {
-    let findings = match &args.place {
-        Some(place) => {
-            let located = place.locate(context).await?;
-            let fs = located.context.connect_at(&[&located.path]).await?;
-            let mut findings = callers_checks(&fs, Some(&located.path.path)).await?;
-            findings.extend(located.mount_point.and_then(writes::check).map(|finding| ("writes", finding)));
-            findings
+pub async fn run_at(args: PathArgs, context: &Context) -> CommandResult {
+    let has_store_options = args.write || !args.store.is_empty();
+    let located = match &args.place {
+        Some(Place::Store(uri)) => {
+            let served = if has_store_options { None } else { Box::pin(place::find_store(uri, context)).await? };
+            if served.is_none() {
+                return Box::pin(unmounted::run(&uri.to_string(), args.store, args.write, args.json)).await;
+            }
+            served
         }
-        None => callers_checks(&context.connect().await?, None).await?,
+        _ if has_store_options => anyhow::bail!("--write and the options of a store need its URI, such as s3://bucket"),
+        Some(place) => Some(place.locate(context).await?),
+        None => None,
     };
+    let context = located.as_ref().map_or(context, |located| &located.context);
+    let path = located.as_ref().map(|located| &located.path);
+    let fs = context.connect_at(path.as_slice()).await?;
+    let mut findings = callers_checks(&fs, path.map(|path| &path.path)).await?;
+    findings.extend(zone::check(&fs, &context.settings).await.map(|finding| ("zone", finding)));
+    if let Some(mount_point) = located.as_ref().and_then(|located| located.mount_point.as_deref()) {
+        Box::pin(adapt_to_mount(&mut findings, &fs, mount_point, context)).await;
+    }
     Ok(print(&findings, args.json))
+}
+
+/// Adds the findings of a mount, and makes the advised commands reach its cluster.
+async fn adapt_to_mount(findings: &mut Vec<(&str, Finding)>, fs: &FileSystem, mount_point: &Path, context: &Context) {
+    for (name, finding) in findings.iter_mut().filter(|(_, finding)| finding.text.contains("goosefs ")) {
+        if *name != "speed" {
+            let directory = types::shell_word(mount_point);
+            finding.text += &format!("For this mount, begin a command with: goosefs --mount {directory}\n");
+        } else if let Ok(mut report) = fs.activity(None).await {
+            advice::adapt_to_mount(&mut report.diagnoses, mount_point, &context.settings);
+            *finding = speed::finding(report);
+        }
+    }
+    findings.extend(writes::check(mount_point.to_owned()).map(|finding| ("writes", finding)));
 }
 
 fn print(findings: &[(&str, Finding)], json: bool) -> ExitCode {

@@ -2,7 +2,7 @@
 
 use super::doctor::persists::finding;
 use crate::cmd::fs::persist::await_persisted;
-use crate::cmd::{CommandResult, Context, PathArg};
+use crate::cmd::{CommandResult, Context, PathArg, place};
 use client::files::{Begin, Commit};
 use client::{FileSystem, Remove, WriteOptions};
 use std::process::ExitCode;
@@ -26,7 +26,7 @@ pub enum Command {
     /// Resolve a parked upload, whose key another program has written
     #[command(after_help = "Example:\n  goosefs fsadmin persist resolve --keep both /lake/result")]
     Resolve {
-        #[arg(value_name = "PATH")]
+        #[arg(value_name = "PATH", value_parser = place::explicit)]
         path: PathArg,
         /// The version to keep
         #[arg(long, value_enum)]
@@ -56,7 +56,8 @@ impl Command {
                 true => println!("Retrying the failed uploads. `goosefs fsadmin persist ls` shows those that remain."),
                 false => println!("There is no failed upload to retry."),
             },
-            Command::Resolve { path, keep } => {
+            Command::Resolve { mut path, keep } => {
+                let context = place::translate(vec![&mut path], context).await?;
                 Box::pin(resolve(&context.connect_at(&[&path]).await?, &path.path, keep)).await?
             }
         }

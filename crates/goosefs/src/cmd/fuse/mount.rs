@@ -25,6 +25,8 @@ const HELP: &str = "Mount options:
   passthrough               with ro: the kernel reads the local worker's files
   local_lock                keep flock and fcntl locks on this mount only
   uid=ID, gid=ID            show all files as this user's or group's
+  file_mode=MODE, dir_mode=MODE, umask=MASK
+                            show all files, or all directories, with this octal mode
   max_readahead=BYTES, max_read=BYTES, fsname=NAME, kernel_cache, noexec, sync,
   default_permissions, auto_unmount
   goosefs.KEY=VALUE         any setting
@@ -163,6 +165,9 @@ pub async fn supervise(
     on_mounted();
     log.map(background::detach).transpose().context("cannot detach from the terminal")?;
     tracing::info!(%path, %mount_point, "mounted");
+    if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
+        tracing::warn!(%error, "cannot tell the service manager that the mount is ready");
+    }
     let ended = match stop.run_until_signal(mount.ended()).await {
         Some(ended) => Some(ended),
         None => {

@@ -5,7 +5,7 @@ use crate::output::columns;
 use client::FileSystem;
 use client::jobs::{JobState, JobStatus, JobWorker};
 use serde_json::{Value, json};
-use std::io::{self, Write as _};
+use std::io::Write as _;
 
 const STATES: [JobState; 5] =
     [JobState::Created, JobState::Running, JobState::Completed, JobState::Failed, JobState::Canceled];
@@ -15,7 +15,7 @@ const RECENT_FAILURES: usize = 10;
 pub async fn run(fs: &FileSystem, json: bool) -> anyhow::Result<()> {
     let jobs = fs.jobs().await?.jobs;
     let text = if json { format!("{}\n", to_json(jobs.iter())) } else { table(jobs.iter()) };
-    Ok(io::stdout().write_all(text.as_bytes())?)
+    Ok(crate::streams::stdout().write_all(text.as_bytes())?)
 }
 
 pub async fn report(fs: &FileSystem, json: bool) -> anyhow::Result<()> {
@@ -23,7 +23,7 @@ pub async fn report(fs: &FileSystem, json: bool) -> anyhow::Result<()> {
     let in_state = |state| list.jobs.iter().filter(move |job| job.state() == state);
     let counts = STATES.map(|state| (show::state_name(state), in_state(state).count()));
     let (running, failed) = (in_state(JobState::Running), in_state(JobState::Failed).rev().take(RECENT_FAILURES));
-    let mut out = io::stdout();
+    let mut out = crate::streams::stdout();
     if json {
         let worker = |status: &JobWorker| json!({ "address": status.address, "runningTasks": status.running_tasks, "queuedTasks": status.queued_tasks });
         let report = json!({

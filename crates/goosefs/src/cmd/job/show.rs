@@ -10,7 +10,7 @@ use types::UnixMs;
 
 pub fn print(job: &JobStatus, json: bool) -> io::Result<()> {
     if json {
-        return writeln!(io::stdout(), "{}", to_json(job));
+        return writeln!(crate::streams::stdout(), "{}", to_json(job));
     }
     let zone = TimeZone::system();
     let fields = [
@@ -33,7 +33,7 @@ pub fn print(job: &JobStatus, json: bool) -> io::Result<()> {
     ];
     let present = fields.into_iter().filter(|(_, value)| !value.is_empty());
     let rows: Vec<_> = present.map(|(name, value)| vec![format!("{name}:"), value]).collect();
-    write!(io::stdout(), "{}{}", columns(&rows), failures(job))
+    write!(crate::streams::stdout(), "{}{}", columns(&rows), failures(job))
 }
 
 /// Prints the summary of a finished job, with its errors on standard error.
@@ -136,11 +136,11 @@ pub fn kind(job: &JobStatus) -> String {
 }
 
 pub fn user(job: &JobStatus) -> String {
-    if job.user.is_empty() { "(cluster)".to_owned() } else { printable(&job.user) }
+    if job.user.is_empty() { "(cluster)".to_owned() } else { types::printable(&job.user) }
 }
 
 pub fn paths(job: &JobStatus) -> String {
-    printable(&match job.path_count {
+    types::printable(&match job.path_count {
         count @ 2.. => format!("{} and {} more", job.path, count - 1),
         _ if job.target.is_empty() => job.path.clone(),
         _ => format!("{} -> {}", job.path, job.target),
@@ -154,18 +154,7 @@ fn tally(tally: Option<JobTally>) -> String {
 
 fn failures(job: &JobStatus) -> String {
     let listed =
-        job.failures.iter().map(|failure| printable(&format!("  {}: {}", failure.path, failure.reason)) + "\n");
+        job.failures.iter().map(|failure| types::printable(&format!("  {}: {}", failure.path, failure.reason)) + "\n");
     let unlisted = job.failed.unwrap_or_default().files.saturating_sub(job.failures.len() as u64);
     listed.chain((unlisted > 0).then(|| format!("  and {unlisted} more\n"))).collect()
-}
-
-/// Escapes control characters, which object names may contain.
-fn printable(text: &str) -> String {
-    text.chars()
-        .map(
-            |character| {
-                if character.is_control() { character.escape_debug().to_string() } else { character.to_string() }
-            },
-        )
-        .collect()
 }

@@ -95,12 +95,7 @@ TLS and authentication are required. To act as the superuser:
 Try: goosefs fs ls /
      goosefs token create --user ann --out ann.token",
             self.ca.file(CA).display(),
-            shell_word(&path.display().to_string()),
+            types::shell_word(&path),
         ))
     }
-}
-
-fn shell_word(text: &str) -> String {
-    let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/._-".contains(&byte));
-    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }

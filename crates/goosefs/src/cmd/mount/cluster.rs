@@ -20,7 +20,7 @@ use std::ffi::OsString;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use types::GfsPath;
+use types::{ErrorKind, GfsPath};
 use ufs::StoreUri;
 
 const LOG_FILTER: &str = "info,fuser=error";
@@ -32,7 +32,7 @@ struct PrivateCluster {
     state: State,
     cache: PathBuf,
     copy: unfinished::Copy,
-    /// Lines for the user about the changes that the previous mount has left unfinished.
+    /// Lines for the user about the state, and the changes that the previous mount has left unfinished.
     notices: String,
     /// The user's settings from `-D` and `-o`.
     flags: Properties,
@@ -48,7 +48,8 @@ pub fn run(args: &Args, settings: &Settings) -> CommandResult {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     builder.worker_threads(private_settings::thread_count()).enable_all();
     let runtime = builder.build().context("cannot start threads")?;
-    let mount_point = MountPoint::claim(&args.directory, &state::parent_directory(settings)?)?;
+    let mount_point =
+        MountPoint::claim(&args.directory, &state::parent_directory(args.store.state_dir.as_deref(), settings)?)?;
     let outcome = runtime.block_on(Box::pin(async {
         // The state directory stays locked until the exit, when the last task has let go of its files.
         let cluster = Box::leak(Box::new(PrivateCluster::prepare(args, settings, &mount_point).await?));
@@ -69,8 +70,8 @@ impl PrivateCluster {
         let mut flags = mount_options.parse::<Options>()?.settings;
         flags.extend(settings.flags().iter().filter(|(_, value)| !value.is_empty()).cloned());
         private_settings::check(&flags)?;
-        let store = Store::resolve(args, settings)?;
-        let state_parent = state::parent_directory(settings)?;
+        let mut store = Store::resolve(args, settings)?;
+        let state_parent = state::parent_directory(args.store.state_dir.as_deref(), settings)?;
         let cache_parent = cache::parent_directory(args.store.cache_dir.as_deref())?;
         mount_point.check_apart("the state of the mounts", &state_parent)?;
         if let Some(directory) = StoreUri::local_directory(&args.uri) {
@@ -81,7 +82,7 @@ impl PrivateCluster {
         }
         let report = store.inspect().await?;
 
-        let state = State::open(&state_parent, &store, &mount_point.path)?;
+        let state = State::open(&state_parent, args.store.state_dir.is_some(), &store, &mount_point.path)?;
         let cache = cache::directory_for(&cache_parent, &state.directory, state.id);
         let copy = unfinished::Copy::of(&state, &cache_parent);
         mount_point.check_apart("the cache", &cache)?;
@@ -104,8 +105,15 @@ impl PrivateCluster {
     /// Starts a master that does not change the store yet.
     async fn start_master(&self, config: &MasterConfig) -> anyhow::Result<Master> {
         let config = MasterConfig { holds_store_changes: true, ..config.clone() };
-        let master = Master::start(config, Arc::new(SystemClock), Arc::new(SystemEntropy)).await;
-        master.with_context(|| format!("cannot use the metadata in {}", self.state.directory.display()))
+        let directory = &self.state.directory;
+        match Master::start(config, Arc::new(SystemClock), Arc::new(SystemEntropy)).await {
+            Err(error) if error.kind() == ErrorKind::Corrupt => {
+                // The master's own remedy, which follows the cause, needs a backup.
+                let message = error.to_string();
+                Err(state::damaged(directory, message.split("; ").next().unwrap_or_default()))
+            }
+            master => master.with_context(|| format!("cannot use the metadata in {}", directory.display())),
+        }
     }
 
     async fn run_master(&mut self, mount_point: MountPoint, cache_bytes: Option<u64>) -> CommandResult {
@@ -113,7 +121,7 @@ impl PrivateCluster {
         self.state.format_once(&servers.master)?;
         let mut master = self.start_master(&servers.master).await?;
         let changes = master.unfinished_changes().await?;
-        self.notices = unfinished::notices(&changes, &self.store);
+        self.notices = self.state.notice() + &unfinished::notices(&changes, &self.store);
         if self.store.is_read_only() && !changes.is_empty() {
             master.stop(DRAIN_TIMEOUT).await?;
             self.copy.create(&mut self.state, &servers.master)?;

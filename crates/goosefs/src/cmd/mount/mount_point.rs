@@ -3,7 +3,7 @@
 use super::state;
 use crate::cmd::{format, place};
 use ::fuse::{Config, Daemon, Mounted};
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
@@ -22,11 +22,12 @@ impl MountPoint {
         let path = place::resolve(directory)?;
         let shown = path.display();
         let locks = state_parent.join(".locks");
-        state::create_private(&locks)?;
+        state::create_private(&locks).map_err(|error| anyhow!("{error:#}, with --state-dir or GOOSEFS_HOME"))?;
         let lock = state::open_lock(&locks.join(state::digest(&[&path.to_string_lossy()])))?;
         lock.lock().with_context(|| format!("cannot lock a file in {}", locks.display()))?;
         if Mounted::at_resolved(path.clone()).is_ok_and(|mounted| mounted.daemon() != Daemon::Exited) {
-            bail!("{shown} is already mounted; run `goosefs umount {shown}`, or choose another directory");
+            let word = types::shell_word(&path);
+            bail!("{shown} is already mounted; run `goosefs umount {word}`, or choose another directory");
         }
         ensure!(path.is_dir() || !path.exists(), "cannot mount at {shown}: it is not a directory");
         Ok(MountPoint { path, _lock: lock })

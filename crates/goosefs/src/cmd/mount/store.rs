@@ -12,6 +12,7 @@ use types::{FreshnessPolicy, Secret, WriteType};
 use ufs::{Scheme, StoreTarget, StoreUri};
 
 const NAME_CHARS_MAX: usize = 63;
+const REGION_DEFAULT: &str = "us-east-1";
 /// The prefixes of the variables in which providers' tools take the names of files.
 const PROVIDER_VARIABLES: [&str; 7] = ["ALIBABA_", "AWS_", "AZURE_", "GOOGLE_", "HADOOP_", "KRB5", "SSL_CERT_"];
 
@@ -20,6 +21,8 @@ pub struct Store {
     /// The name of the namespace, which also begins the names of the state and cache directories.
     pub name: String,
     target: StoreTarget,
+    /// The endpoints after which earlier mounts may have named their state, because they had the wrong region.
+    former_endpoints: Vec<String>,
     secrets: BTreeMap<String, Secret>,
     freshness: FreshnessPolicy,
     read_only: bool,
@@ -47,12 +50,13 @@ impl Store {
             );
         }
         Ok(Store {
-            name: name_of(&uri),
+            name: namespace_name(&uri),
             uri,
             target,
+            former_endpoints: Vec::new(),
             secrets,
             freshness: args.store.freshness.unwrap_or_default(),
-            read_only: args.read_only,
+            read_only: args.mount_options().parse::<::fuse::Options>()?.is_read_only(),
         })
     }
 
@@ -60,10 +64,15 @@ impl Store {
         self.read_only
     }
 
-    /// Returns a text that differs between any two stores, even if their URIs are equal.
-    pub fn identity(&self) -> String {
+    /// Returns texts that differ between any two stores, even if their URIs are equal. The first is the current one.
+    pub fn identities(&self) -> Vec<String> {
+        let endpoints = [self.target.endpoint.as_ref()].into_iter().chain(self.former_endpoints.iter().map(Some));
+        endpoints.map(|endpoint| self.identity_at(endpoint)).collect()
+    }
+
+    fn identity_at(&self, endpoint: Option<&String>) -> String {
         let mut parts = vec![self.uri.to_string()];
-        match &self.target.endpoint {
+        match endpoint {
             Some(endpoint) => parts.push(endpoint.clone()),
             // Any property may decide where the URI leads, as those of an HDFS nameservice do.
             None => parts.extend(self.target.properties.iter().map(|(key, value)| format!("{key}={value}"))),
@@ -83,9 +92,17 @@ impl Store {
         values.any(|value| Path::new(&value).is_relative() && Path::new(&value).exists())
     }
 
-    /// Checks the endpoint, the bucket and the credentials.
-    pub async fn inspect(&self) -> anyhow::Result<StoreReport> {
-        Box::pin(store_flags::inspect(&self.uri.to_string(), &self.target.properties, &self.secrets)).await
+    /// Checks the endpoint, the bucket and the credentials, and adopts the region that the store names.
+    pub async fn inspect(&mut self) -> anyhow::Result<StoreReport> {
+        let uri = self.uri.to_string();
+        let mut report = Box::pin(store_flags::inspect(&uri, &self.target.properties, &self.secrets)).await?;
+        if let Some(region) = &report.region {
+            let without_region = self.target.in_region(REGION_DEFAULT)?;
+            self.former_endpoints.extend(self.target.endpoint.iter().cloned().chain(without_region.endpoint));
+            self.target = self.target.in_region(region)?;
+            report.endpoint.clone_from(&self.target.endpoint);
+        }
+        Ok(report)
     }
 
     /// Creates the namespace, or replaces the options that an earlier mount has left in it.
@@ -122,7 +139,7 @@ impl Store {
     }
 }
 
-fn name_of(uri: &StoreUri) -> String {
+pub fn namespace_name(uri: &StoreUri) -> String {
     let words = uri.bucket_name().split(|it: char| !it.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
     let name: String = words.collect::<Vec<_>>().join("-").chars().take(NAME_CHARS_MAX).collect();
     if name.is_empty() { uri.scheme.name().to_owned() } else { name }

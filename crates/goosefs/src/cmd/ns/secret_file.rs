@@ -48,14 +48,38 @@ fn read_directory(directory: &Path) -> io::Result<Vec<(String, Secret)>> {
 fn parse(text: &str) -> io::Result<Vec<(String, Secret)>> {
     let lines = (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
     let parse_line = |(number, line): (u32, &str)| {
-        super::parse_secret(line).map_err(|error| io::Error::other(format!("line {number}: {error}")))
+        let entry = crate::cmd::parse_key_value(line);
+        let (key, value) = entry.map_err(|error| io::Error::other(format!("line {number}: {error}")))?;
+        Ok((key, Secret::new(without_shell_syntax(&value))))
     };
     lines.map(parse_line).collect()
+}
+
+/// Removes the quotes around a value, and a comment after it.
+fn without_shell_syntax(value: &str) -> &str {
+    for quote in ['"', '\''] {
+        if let Some((quoted, rest)) = value.strip_prefix(quote).and_then(|rest| rest.split_once(quote))
+            && (rest.is_empty() || rest.trim_start().starts_with('#'))
+        {
+            return quoted;
+        }
+    }
+    let comment = [" #", "\t#"].into_iter().filter_map(|marker| value.find(marker)).min();
+    value[..comment.unwrap_or(value.len())].trim_end()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn quotes_and_comments_are_no_part_of_a_secret() {
+        for value in ["a#b", "'a#b'", "\"a#b\" # old: 'c'", "a#b  # rotated", "a#b\t#"] {
+            assert_eq!(without_shell_syntax(value), "a#b");
+        }
+        assert_eq!(without_shell_syntax("'a #b'"), "a #b");
+        assert_eq!(without_shell_syntax("'a'b"), "'a'b");
+    }
 
     #[test]
     fn fuzz_secret_file() {

@@ -1,5 +1,6 @@
 //! Maps a local path on a mount to its cluster and its path there. The mount's daemon supplies both.
 
+use crate::settings::client::ZONE;
 use crate::settings::{Settings, network, tls, zookeeper};
 use ::fuse::Mounted;
 use anyhow::Context as _;
@@ -10,8 +11,9 @@ use std::path::{Path, PathBuf};
 use types::GfsPath;
 
 pub(super) const MASTERS: &str = "goosefs.master.rpc.addresses";
-/// The settings that say where a cluster is.
-const ADDRESS_KEYS: [&str; 4] = [MASTERS, zookeeper::ENABLED, zookeeper::ADDRESS, "goosefs.zookeeper.election.path"];
+/// The settings that say where a cluster is, and where the mount is in it.
+const ADDRESS_KEYS: [&str; 5] =
+    [MASTERS, ZONE, zookeeper::ENABLED, zookeeper::ADDRESS, "goosefs.zookeeper.election.path"];
 /// The settings that say how to log in, apart from the names of files.
 const LOGIN_KEYS: [&str; 5] = [
     tls::MODE,
@@ -60,6 +62,12 @@ pub fn on_mount(local: &Path, settings: &Settings) -> anyhow::Result<Option<OnMo
         path: GfsPath::parse(&format!("{}/{rest}", origin.path))?,
         mount_point: mounted.mount_point,
     }))
+}
+
+/// Like [`on_mount`], for a path that must be on a mount.
+pub fn mount_at(local: &Path, settings: &Settings) -> anyhow::Result<OnMount> {
+    let mount = on_mount(local, settings)?;
+    mount.with_context(|| format!("{local:?} is not on a GooseFS mount; `goosefs fuse stat` lists them"))
 }
 
 /// Returns whether a path is on a mount. If it is spelled with the mount point, a hung mount does not block this.

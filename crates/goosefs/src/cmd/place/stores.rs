@@ -1,16 +1,15 @@
 //! Finds where a store's URI is mounted: in the configured cluster, or by the user's own `goosefs mount`.
 
-use super::{Located, configured_cluster, on_mount};
+use super::{Located, are_listening, configured_cluster, on_mount};
 use crate::cmd::{Context, mount};
-use crate::settings::tls;
-use anyhow::bail;
+use anyhow::ensure;
 use client::{FileSystem, Namespace};
 use std::path::Path;
 use types::GfsPath;
 use ufs::StoreUri;
 
-/// Fails unless exactly one namespace contains `uri`. A URI has no endpoint, so it cannot choose among several.
-pub async fn locate(uri: &StoreUri, context: &Context) -> anyhow::Result<Located> {
+/// Fails if several namespaces contain `uri`. A URI has no endpoint, so it cannot choose among them.
+pub async fn find_store(uri: &StoreUri, context: &Context) -> anyhow::Result<Option<Located>> {
     let mut found = Vec::new();
     let mut names = Vec::new();
     if let Some(fs) = configured_cluster(&context.settings).await? {
@@ -25,7 +24,12 @@ pub async fn locate(uri: &StoreUri, context: &Context) -> anyhow::Result<Located
         // A mount that does not respond serves no store.
         let Ok(Some(mount)) = on_mount(&mounted.mount_point, &context.settings) else { continue };
         let masters = mount.settings.addresses(super::mounts::MASTERS);
-        if mount.settings.word(tls::CLUSTER_NAME) != mount::CLUSTER_NAME || visited.contains(&masters) {
+        let is_of_bucket = mount.path.names().next() == Some(&mount::namespace_name(uri));
+        if !mount::is_private(&mount.settings) || !is_of_bucket || visited.contains(&masters) {
+            continue;
+        }
+        // The mount may be ending, or its servers may be in another network namespace.
+        if !are_listening(&masters).await {
             continue;
         }
         visited.push(masters);
@@ -39,11 +43,8 @@ pub async fn locate(uri: &StoreUri, context: &Context) -> anyhow::Result<Located
             });
         }
     }
-    match found.pop() {
-        Some(only) if found.is_empty() => Ok(only),
-        Some(_) => bail!("{uri} is mounted more than once; name one of these paths: {}", names.join(", ")),
-        None => bail!("{uri} is not mounted; see `goosefs ns ls`, or mount it with `goosefs mount`"),
-    }
+    ensure!(found.len() <= 1, "{uri} is mounted more than once; name one of these paths: {}", names.join(", "));
+    Ok(found.pop())
 }
 
 async fn paths_of(uri: &StoreUri, fs: &FileSystem) -> client::Result<Vec<GfsPath>> {

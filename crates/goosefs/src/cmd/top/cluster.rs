@@ -2,13 +2,14 @@
 
 use super::screen::{self, Screen, Size};
 use super::{Output, REFRESH_INTERVAL, advice};
-use crate::cmd::CommandResult;
+use crate::cmd::{CommandResult, Context};
 use crate::output;
 use client::FileSystem;
 use proto::admin::{GetActivityResponse, NamedActivity};
 use proto::convert;
 use serde_json::{Value, json};
 use std::io::Write;
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -25,8 +26,21 @@ const HEADER: [[&str; 10]; 2] = [
     ["DIRECTORY", "/s", "HITS", "/s", "/s", "/s", "WAIT", "WAIT", "WAIT", "WAIT"],
 ];
 
-pub async fn show(fs: &FileSystem, period: Option<Duration>, output: &Output) -> CommandResult {
-    let fetch = async || fs.activity(period.or(Some(SINGLE_PERIOD))).await.map_err(explain);
+/// Shows the cluster of `context`, which the user may have reached through a `mount_point`.
+pub async fn show(
+    context: &Context,
+    mount_point: Option<&Path>,
+    period: Option<Duration>,
+    output: &Output,
+) -> CommandResult {
+    let fs = &context.connect().await?;
+    let fetch = async || {
+        let mut report = fs.activity(period.or(Some(SINGLE_PERIOD))).await.map_err(explain)?;
+        if let Some(mount_point) = mount_point {
+            advice::adapt_to_mount(&mut report.diagnoses, mount_point, &context.settings);
+        }
+        anyhow::Ok(report)
+    };
     let text = match output {
         Output::Live(screen) => return show_live(fs, period.unwrap_or(LIVE_PERIOD), screen).await,
         Output::Json => to_json(&fetch().await?).to_string(),
@@ -35,7 +49,7 @@ pub async fn show(fs: &FileSystem, period: Option<Duration>, output: &Output) ->
             format!("{}\n{}", to_text(&report, Size::UNLIMITED), advice::to_text(&report.diagnoses))
         }
     };
-    writeln!(std::io::stdout(), "{}", text.trim_end())?;
+    writeln!(crate::streams::stdout(), "{}", text.trim_end())?;
     Ok(ExitCode::SUCCESS)
 }
 

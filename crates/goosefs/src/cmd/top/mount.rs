@@ -1,7 +1,7 @@
 //! The rates and latencies of one mount. They come from its daemon, so they are available during an outage.
 
 use super::{Output, screen};
-use crate::cmd::CommandResult;
+use crate::cmd::{CommandResult, place};
 use crate::output;
 use ::fuse::{Mounted, Statistics};
 use serde_json::{Map, Value, json};
@@ -18,8 +18,9 @@ struct View<'a> {
     total: Statistics,
 }
 
-pub fn show(mount_point: &Path, period: Duration, output: &Output) -> CommandResult {
-    let mounted = Mounted::at(mount_point)?;
+pub fn show(directory: &Path, period: Duration, output: &Output) -> CommandResult {
+    let containing = |error| Mounted::containing(&place::resolve(directory).unwrap_or_default()).ok_or(error);
+    let mounted = Mounted::at(directory).or_else(containing)?;
     let mut earlier = mounted.statistics()?;
     let text = loop {
         std::thread::sleep(period);
@@ -33,7 +34,7 @@ pub fn show(mount_point: &Path, period: Duration, output: &Output) -> CommandRes
         }
         earlier = view.total;
     };
-    writeln!(std::io::stdout(), "{}", text.trim_end())?;
+    writeln!(crate::streams::stdout(), "{}", text.trim_end())?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -22,7 +22,8 @@ impl Jobs {
             return Ok(id);
         }
         self.fs.shared().check_feature(meta::Feature::JOBS)?;
-        let paths = outermost(paths);
+        // Sorting an oversized list would occupy the master for many seconds.
+        let paths = if paths.len() > JOB_PATHS_MAX { paths } else { outermost(paths) };
         check_limits(&spec, &paths).map_err(Error::Invalid)?;
         self.check_zones(spec.work.zones())?;
         // A single mistyped path fails immediately. In a list of paths, it must not stop the others.

@@ -42,7 +42,7 @@ pub fn to_path(stores: &[MountedStore], location: &str) -> Result<GfsPath, Strin
         Some((store, key)) => parse(&format!("{}/{key}", store.path.as_str().trim_end_matches('/'))),
         None => Err(format!(
             "{location} is outside every namespace; mount it with `goosefs ns create NAME {}`",
-            store_to_mount(&stores, &uri)
+            types::shell_word(store_to_mount(&stores, &uri).to_string())
         )),
     }
 }

@@ -6,11 +6,11 @@
 use master_shared::Shared;
 use master_shared::activity::{HISTORY, Interval};
 use master_shared::error::Error;
-use master_ufs::ledger::Advice;
+use master_ufs::ledger::{Advice, Ledger};
 use meta::Mount;
 use proto::admin::{Diagnosis, StoreLoad};
-use std::collections::BTreeMap;
-use types::{Activity, ActivityRow, FreshnessPolicy, GfsPath, RateKind, ReadPolicy, printable, size};
+use std::collections::{BTreeMap, BTreeSet};
+use types::{Activity, ActivityRow, FreshnessPolicy, GfsPath, RateKind, ReadPolicy, printable, shell_word, size};
 
 /// A wait matters if it is this long in total, and at least 1/[`WAIT_DIVISOR`] of a workload's waits.
 const WAIT_US_MIN: u64 = 2_000_000;
@@ -38,22 +38,24 @@ struct Workload<'a> {
     rows: Vec<&'a ActivityRow>,
 }
 
-pub(super) fn diagnose(
-    shared: &Shared,
-    history: &Interval,
-    estimates: Option<Advice>,
-) -> Result<Vec<Diagnosis>, Error> {
+pub(super) fn diagnose(shared: &Shared, history: &Interval, ledger: &Ledger) -> Result<Vec<Diagnosis>, Error> {
     let rows = history.table.rows();
     if rows.is_empty() {
         return Ok(Vec::new());
     }
     let mounts = shared.read_any(meta::mounts)?;
     let mut diagnoses = Vec::new();
-    diagnoses.extend(estimates.and_then(|estimates| small_cache(&history.table.total(), estimates)));
+    let total = history.table.total();
+    for zone in caches(shared) {
+        let estimates = ledger.advice_in(shared, zone.as_deref());
+        diagnoses.extend(estimates.and_then(|estimates| small_cache(&total, estimates, zone.as_deref())));
+    }
+    let estimates = ledger.advice(shared);
     diagnoses.extend(saturated_worker(shared, history));
     for workload in workloads(&rows, &mounts) {
         let throttling = history.stores.get(&workload.mount.id).and_then(|load| workload.throttling(load));
-        let found = [workload.rechecks(shared), throttling, workload.uncached(), workload.direct()];
+        let share = estimates.and_then(|estimates| workload.small_share(&total, estimates));
+        let found = [workload.rechecks(shared), throttling, share, workload.uncached(), workload.direct()];
         for diagnosis in found.into_iter().flatten().chain(workload.rate_limits(shared)) {
             if diagnoses.len() < DIAGNOSES_MAX && diagnoses.iter().all(|known| known.command != diagnosis.command) {
                 diagnoses.push(diagnosis);
@@ -79,10 +81,25 @@ fn workloads<'a>(rows: &'a [ActivityRow], mounts: &'a [Mount]) -> Vec<Workload<'
     workloads
 }
 
-fn small_cache(total: &Activity, estimates: Advice) -> Option<Diagnosis> {
+/// Returns the zone of each cache that evicts by itself. `None` stands for the whole cluster.
+fn caches(shared: &Shared) -> BTreeSet<Option<String>> {
+    if !shared.config.caches_per_zone {
+        return BTreeSet::from([None]);
+    }
+    let registry = shared.registry.lock();
+    let zones: BTreeSet<_> = registry.list().filter_map(|worker| worker.zone()).collect();
+    if zones.is_empty() { BTreeSet::from([None]) } else { zones.into_iter().map(|it| Some(it.to_owned())).collect() }
+}
+
+/// Returns the bytes that were fetched in order to be cached.
+fn fetched_bytes(activity: &Activity) -> u64 {
+    activity.store_bytes.saturating_sub(activity.uncached_bytes).saturating_add(activity.prefetched_bytes)
+}
+
+fn small_cache(total: &Activity, estimates: Advice, zone: Option<&str>) -> Option<Diagnosis> {
     // The estimates can be hours old, so the cache must still be missing.
-    let fetched_bytes = total.store_bytes.saturating_sub(total.uncached_bytes).saturating_add(total.prefetched_bytes);
-    if !estimates.is_reliable || fetched_bytes < BYTES_MIN.max(total.bytes() / 10) {
+    let is_missing = fetched_bytes(total) >= BYTES_MIN.max(total.bytes() / 10);
+    if !estimates.is_reliable || estimates.capacity_bytes == 0 || !is_missing {
         return None;
     }
     let larger = super::hit_ratios(estimates)
@@ -91,16 +108,16 @@ fn small_cache(total: &Activity, estimates: Advice) -> Option<Diagnosis> {
     Some(Diagnosis {
         cause: "cache-too-small".to_owned(),
         evidence: format!(
-            "The cache is too small: data is evicted before it is read again. With {} instead of {}, about {:.0}% of \
-             the bytes would have been hits instead of {:.0}%.",
+            "The cache{} is too small: data is evicted before it is read again. With {} instead of {}, about {:.0}% \
+             of the bytes would have been hits instead of {:.0}%.",
+            zone.map(|zone| format!(" of zone {}", printable(zone))).unwrap_or_default(),
             size(larger.capacity_bytes),
             size(estimates.capacity_bytes),
             larger.hit_ratio * 100.0,
             estimates.current * 100.0
         ),
-        remedy: "If the cache's disk is full, free some space on it. Otherwise add workers, or restart \
-                 `goosefs mount` with a larger --cache-size, or raise goosefs.worker.tieredstore.level0.dirs.quota in \
-                 the workers' site file and apply it:"
+        remedy: "If the cache's disk is full, free some space on it. Otherwise add workers, or raise \
+                 goosefs.worker.tieredstore.level0.dirs.quota in the workers' site file and apply it:"
             .to_owned(),
         command: "goosefs fsadmin reloadWorker".to_owned(),
     })
@@ -148,18 +165,52 @@ impl Workload<'_> {
         Some(Diagnosis {
             cause: "rechecks".to_owned(),
             evidence: format!(
-                "Reads wait for rechecks: {} waited {} in {rechecks} calls while known files were compared with the store.",
+                "Reads wait for rechecks: {} waited {} in {rechecks} calls while the store was asked about known files \
+                 or missing names.",
                 self.subject(|it| it.recheck_wait_us),
                 seconds(recheck_wait_us)
             ),
-            remedy: "Set a freshness that is longer than the job. Changes that other programs make in the store, \
-                     including new files, can then stay invisible for that long:"
-                .to_owned(),
+            remedy:
+                "Unless the job sets goosefs.user.file.metadata.sync.interval, set a freshness that is longer than \
+                     the job. Changes that other programs make in the store, including new files, can then stay \
+                     invisible for that long:"
+                    .to_owned(),
             command: if is_root {
                 "goosefs master -Dgoosefs.master.mount.table.root.freshness=1d".to_owned()
             } else {
                 format!("goosefs ns setPolicy{read_policy} --freshness 1d {}", self.namespace())
             },
+        })
+    }
+
+    /// The estimates ignore shares, so they tell the hit ratio that the cache would have without this one's limit.
+    fn small_share(&self, total: &Activity, estimates: Advice) -> Option<Diagnosis> {
+        let share = self.mount.share.filter(|share| share.most_percent < 100)?;
+        let share_bytes = estimates.capacity_bytes / 100 * u64::from(share.most_percent);
+        let missed_bytes = fetched_bytes(&self.total);
+        let causes_misses = self.is_large(missed_bytes) && missed_bytes > share_bytes.max(fetched_bytes(total) / 2);
+        let hit_ratio = total.hit_ratio()?;
+        if !estimates.is_reliable || !causes_misses || estimates.current < hit_ratio + HIT_RATIO_GAIN_MIN {
+            return None;
+        }
+        let policy = share.policy.map(|policy| format!(" --policy {}", policy.name())).unwrap_or_default();
+        Some(Diagnosis {
+            cause: "cache-share".to_owned(),
+            evidence: format!(
+                "A cache share is too small: {} may use {}% of the cache, or {}. Without that limit, about {:.0}% of \
+                 the bytes would have been hits instead of {:.0}%.",
+                self.subject(fetched_bytes),
+                share.most_percent,
+                size(share_bytes),
+                estimates.current * 100.0,
+                hit_ratio * 100.0
+            ),
+            remedy: "Unless that is intended, raise or lift the limit:".to_owned(),
+            command: format!(
+                "goosefs ns setCacheShare --min {} --max 100{policy} {}",
+                share.guaranteed_percent,
+                self.namespace()
+            ),
         })
     }
 
@@ -280,12 +331,4 @@ impl Workload<'_> {
 
 fn seconds(micros: u64) -> String {
     format!("{:.1} s", micros as f64 / 1e6)
-}
-
-/// Quotes a name, so that a pasted command treats it as one argument.
-fn shell_word(name: &str) -> String {
-    if name.chars().all(|c| c.is_ascii_alphanumeric() || "/._-=".contains(c)) {
-        return name.to_owned();
-    }
-    format!("'{}'", printable(name).replace('\'', r"'\''"))
 }

@@ -73,6 +73,7 @@ fn row(visit: &Visit, worker: &Worker) -> Markup {
                 (widgets::name(&worker.address()))
                 @let version = if worker.release.is_empty() { "unknown" } else { &worker.release };
                 div.note { "Version " (widgets::name(version)) }
+                @if let Some(zone) = worker.zone() { div.note { "Zone " (widgets::name(zone)) } }
                 @if worker.started_unix_ms != 0 { div.note { "Started " (text::time(worker.started_unix_ms)) } }
             }
             td.text.whole data-label="State" {

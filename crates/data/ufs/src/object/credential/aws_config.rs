@@ -56,6 +56,10 @@ impl AwsConfig {
         self.sections.get(&format!("profile {name}"))
     }
 
+    pub fn sso_session(&self, name: &str) -> Option<&Section> {
+        self.sections.get(&format!("sso-session {name}"))
+    }
+
     /// Returns a setting such as `ca_bundle` from its variable, `AWS_CA_BUNDLE`, or else from the selected profile.
     pub fn setting(&self, name: &str) -> Option<String> {
         self.variable(&format!("AWS_{}", name.to_ascii_uppercase())).or_else(|| self.profile_value(name))
@@ -93,7 +97,7 @@ impl AwsConfig {
     fn read_file(&mut self, variable: &str, default_path: &str, section_prefix: &str) {
         let named = self.variable(variable);
         let Some(path) = self.context.expand_home_dir(named.as_deref().unwrap_or(default_path)) else { return };
-        match std::fs::read(&path) {
+        match durable::read_small(path.as_ref(), durable::SMALL_FILE_BYTES_MAX) {
             Ok(bytes) => self.parse(&decode(&bytes), section_prefix),
             // A service often has no access to the home directory that it inherits.
             Err(error) if named.is_none() || error.kind() == ErrorKind::NotFound => {}

@@ -98,9 +98,12 @@ impl<K: SigningKey> Provider<K> {
     }
 }
 
-/// reqsign does not mark status 429 or any failure of Tencent's token service as retryable; they are `Unexpected`.
+/// reqsign does not mark status 429 or any failure of Tencent's token service as retryable; they are `Unexpected`. It
+/// takes an identity provider that Amazon could not reach for an invalid token.
 fn is_transient(error: &Error) -> bool {
-    error.is_retryable() || error.kind() == ErrorKind::Unexpected
+    error.is_retryable()
+        || error.kind() == ErrorKind::Unexpected
+        || error.context().iter().any(|entry| entry == "error_code: IDPCommunicationError")
 }
 
 pub struct Chain<K> {

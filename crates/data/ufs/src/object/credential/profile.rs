@@ -1,8 +1,10 @@
 //! Obtains the key of the selected AWS profile. A profile that names an identity gives that identity or an error.
 
 use super::aws_config::{AwsConfig, Section};
-use super::process;
+use super::instance::InstanceRole;
+use super::sso::Sso;
 use super::sts::{Sts, TOKEN_FILE_VARIABLE};
+use super::{PROCESS, process};
 use reqsign_aws_v4::{self as aws, Credential};
 use reqsign_core::{Context, Error, ProvideCredential, ProvideCredentialDyn, Result};
 
@@ -12,8 +14,7 @@ const ROLES_MAX: usize = 8;
 #[derive(Debug)]
 pub struct Profile {
     bucket_region: String,
-    /// Its clones share refreshed session tokens.
-    sso: aws::SSOCredentialProvider,
+    sso: Sso,
 }
 
 impl ProvideCredential for Profile {
@@ -39,7 +40,7 @@ impl ProvideCredential for Profile {
 
 impl Profile {
     pub fn new(bucket_region: &str) -> Profile {
-        Profile { bucket_region: bucket_region.to_owned(), sso: aws::SSOCredentialProvider::new() }
+        Profile { bucket_region: bucket_region.to_owned(), sso: Sso::default() }
     }
 
     /// Returns the key that starts the chain, or `None` if its profile names no identity.
@@ -57,7 +58,7 @@ impl Profile {
             return match source {
                 "Environment" => aws::EnvCredentialProvider::new().provide_credential_dyn(context).await,
                 "EcsContainer" => aws::ECSCredentialProvider::new().provide_credential_dyn(context).await,
-                "Ec2InstanceMetadata" => aws::IMDSv2CredentialProvider::new().provide_credential_dyn(context).await,
+                "Ec2InstanceMetadata" => InstanceRole.provide_credential_dyn(context).await,
                 _ => Err(invalid(name, &format!("has the unknown credential_source {source:?}"))),
             };
         }
@@ -74,16 +75,15 @@ impl Profile {
                 expires_in: None,
             }));
         }
-        if profile.keys().any(|setting| setting.starts_with("sso_")) {
-            let mut sso = self.sso.clone().with_profile(name);
-            if let Some(endpoint) = config.endpoint("sso") {
-                sso = sso.with_endpoint(format!("{}/federation/credentials", endpoint.trim_end_matches('/')));
-            }
-            let key = sso.provide_credential_dyn(context).await?;
-            return key.map(Some).ok_or_else(|| invalid(name, "must have its sso settings in the config file"));
+        if uses_sso(profile) {
+            return self.sso.key(context, config, name, profile).await.map(Some);
         }
         if profile.contains_key("login_session") && config.variable(TOKEN_FILE_VARIABLE).is_none() {
-            return Err(invalid(name, "uses login_session, which is not supported; use credential_process"));
+            let command = format!("aws configure export-credentials --profile {}", types::shell_word(name));
+            let reason = format!(
+                "uses login_session, which is not supported; select another profile with `credential_process = {command}`"
+            );
+            return Err(invalid(name, &reason));
         }
         // The selected profile's own program is a later provider, because a web identity precedes it.
         if chain.roles.is_empty() { Ok(None) } else { process::key_of(config, name).await }
@@ -129,6 +129,12 @@ impl<'a> RoleChain<'a> {
 
 fn has_key(profile: &Section) -> bool {
     profile.contains_key("aws_access_key_id") || profile.contains_key("aws_secret_access_key")
+}
+
+/// Some tools keep the settings of their own login in a profile, and supply its key through a program.
+fn uses_sso(profile: &Section) -> bool {
+    let names_role = profile.contains_key("sso_account_id") || profile.contains_key("sso_role_name");
+    names_role || (profile.keys().any(|setting| setting.starts_with("sso_")) && !profile.contains_key(PROCESS))
 }
 
 fn invalid(name: &str, reason: &str) -> Error {

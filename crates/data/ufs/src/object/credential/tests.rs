@@ -48,7 +48,7 @@ impl Cloud {
     fn context(self: &Arc<Self>, env: &[(&str, &str)]) -> Context {
         let env = env.iter().chain(&[("AWS_EC2_METADATA_SERVICE_ENDPOINT", "http://127.0.0.1")]);
         let envs = env.map(|(name, value)| (name.to_string(), value.to_string())).collect();
-        let context = Context::new().with_file_read(TokioFileRead).with_http_send(Mock(self.clone()));
+        let context = Context::new().with_file_read(SmallFiles).with_http_send(Mock(self.clone()));
         context.with_env(StaticEnv { home_dir: None, envs })
     }
 

@@ -2,19 +2,23 @@
 
 use http::Uri;
 use parking_lot::Mutex;
+use std::sync::Arc;
 
 const NAME_BYTES_MAX: usize = 63;
 
+/// Clones share corrections.
+#[derive(Clone)]
 pub struct Region {
     configured: String,
-    current: Mutex<String>,
+    current: Arc<Mutex<String>>,
     /// Where HeadBucket is sent.
     pub bucket_url: String,
 }
 
 impl Region {
     pub fn new(name: &str, bucket_url: &str) -> Region {
-        Region { configured: name.to_owned(), current: Mutex::new(name.to_owned()), bucket_url: bucket_url.to_owned() }
+        let current = Arc::new(Mutex::new(name.to_owned()));
+        Region { configured: name.to_owned(), current, bucket_url: bucket_url.to_owned() }
     }
 
     /// Returns whether a name from a response is safe to use in a host name.

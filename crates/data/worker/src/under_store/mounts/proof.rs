@@ -11,8 +11,8 @@ use proto::admin::ProveStoreResponse;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
-use types::{ErrorKind, MountId};
-use ufs::Marker;
+use types::{ErrorKind, MountId, Reason};
+use ufs::{Marker, UfsError, UnderStore};
 
 /// How long writes rely on one comparison with the leader.
 const COMPARISON_TTL: Duration = Duration::from_secs(30);
@@ -45,7 +45,7 @@ impl Mounts {
         }
     }
 
-    /// Lists a store, and compares a writable local one with that of every master.
+    /// Lists a store, reads a byte of a bucket, and compares a writable local store with that of every master.
     pub async fn prove(&self, mount: MountId) -> ProveStoreResponse {
         let mut response = ProveStoreResponse::default();
         let mounted = match self.reach(mount).await {
@@ -55,6 +55,12 @@ impl Mounts {
                 return response;
             }
         };
+        if let Ok(Some(refusal)) = timeout(STORE_TIMEOUT, refused_read(&*mounted.direct)).await {
+            // A policy may deny just this object, so the refusal does not prove a problem.
+            response.warnings.push(format!(
+                "the store can be listed, but refuses a read; check the permissions to get and to decrypt: {refusal}"
+            ));
+        }
         let directory = Marker::directory_of(&mounted.info.uri).filter(|_| !mounted.read_only());
         let Some(directory) = directory else { return response };
         match Marker::create(&directory).await {
@@ -98,4 +104,11 @@ impl Mounts {
             response.warnings.push(format!("the directory was not compared with master {master}: {cause}"));
         }
     }
+}
+
+/// Reads one byte of an object, and returns the error if the store denies that.
+async fn refused_read(store: &dyn UnderStore) -> Option<UfsError> {
+    store.as_object_store()?;
+    let file = ufs::sample_files(store).await.ok()?.pop()?;
+    store.read(&file.key, 0..1, None).await.err().filter(|error| error.reason() == Reason::StoreDenied)
 }

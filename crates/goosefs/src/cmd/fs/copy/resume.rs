@@ -38,8 +38,9 @@ pub async fn is_copied(fs: &FileSystem, record: Option<&Record>, from: &Path, to
     if !record.is_some_and(|record| record.is_leftover(to, existing.file)) {
         bail!(
             "cannot copy {} to {to}: the destination is an incomplete file that belongs to another \
-             writer; wait until it is complete, or remove it with goosefs fs rm {to}",
-            from.display()
+             writer; wait until it is complete, or remove it with goosefs fs rm {}",
+            from.display(),
+            types::shell_word(to.as_str())
         );
     }
     fs.discard_incomplete(&existing).await?;

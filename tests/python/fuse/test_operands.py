@@ -1,0 +1,118 @@
+"""Every command that takes a path reaches a mounted bucket. Those that change files need `file:///PATH`."""
+
+import contextlib
+import re
+
+import pytest
+
+from fuse.account import Account
+from stores.proxy import Proxy
+from stores.s3 import Bucket
+
+# {d} is a directory whose file f contains "hello", and {tmp} is a local directory.
+READING = {
+    "doctor": "{d}/f",
+    "fs cat": "{d}/f",
+    "fs checkConsistency": "{d}",
+    "fs checksum": "{d}/f",
+    "fs copyToLocal": "{d}/f file://{tmp}/copy",
+    "fs count": "{d}",
+    "fs distributedLoad": "{d}",
+    "fs du": "{d}",
+    "fs free": "{d}",
+    "fs getTtl": "{d}",
+    "fs getfacl": "{d}/f",
+    "fs head": "{d}/f",
+    "fs load": "{d}",
+    "fs loadMetadata": "{d}",
+    "fs location": "{d}/f",
+    "fs ls": "-f {d}",
+    "fs pin": "{d}",
+    "fs setReplication": "--max 1 {d}/f",
+    "fs startSync": "{d}",
+    "fs stat": "{d}/f",
+    "fs stopSync": "{d}",
+    "fs tail": "{d}/f",
+    "fs test": "-f {d}/f",
+    "fs unpin": "{d}",
+    "fs verify": "{d}",
+}
+# Each row has the names that the directory holds afterwards.
+CHANGING = {
+    "fs chgrp": ("team {d}/f", "f"),
+    "fs chmod": ("600 {d}/f", "f"),
+    "fs chown": ("ann {d}/f", "f"),
+    "fs copyFromLocal": ("/etc/passwd {d}/g", "f g"),
+    "fs distributedCp": ("{d}/f {d}/g", "f g"),
+    "fs distributedMv": ("{d}/f {d}/g", "g"),
+    "fs grant": ("ann:team {d}", "f"),
+    "fs mkdir": ("{d}/g", "f g/"),
+    "fs mv": ("{d}/f {d}/g", "g"),
+    "fs persist": ("{d}/f", "f"),
+    "fs rm": ("{d}/f", ""),
+    "fs setTtl": ("{d} 1d", "f"),
+    "fs setfacl": ("-m user:ann:r-- {d}/f", "f"),
+    "fs touch": ("{d}/g", "f g"),
+    "fs unsetTtl": ("{d}", "f"),
+    "job free": ("{d}", "f"),
+    "job persist": ("{d}", "f"),
+    "runTests": ("--directory {d}", "f"),
+}
+# To `fs cp`, file:///PATH is a local path, which it opens through the kernel. `fuse mount` mounts only clusters.
+OTHERS = {"fs cp", "fsadmin persist resolve", "fuse mount"}
+
+
+@pytest.fixture(scope="module")
+def mounted(tmp_path_factory, minio_server):
+    bucket = Bucket(minio_server)
+    home = tmp_path_factory.mktemp("operands") / "home"
+    with Proxy(minio_server.port) as proxy, contextlib.closing(Account(home, proxy.endpoint)) as user:
+        user.mount(f"s3://{bucket.name}")
+        yield user, bucket
+
+
+def words(command, arguments, **values):
+    return [*command.split(), *(word.format(**values) for word in arguments.split())]
+
+
+def test_every_command_with_a_path_has_a_row(mounted):
+    user, _ = mounted
+    usages = re.findall(r"^Usage: goosefs ([a-zA-Z3 ]+?) ([\[<-].*)$", user.cli("docs", "cli"), re.MULTILINE)
+    commands = {name for name, usage in usages if re.search(r"(?<![a-z]) [\[<](PATH|SOURCE|SRC)[]>]", f" {usage}")}
+    assert commands | {"runTests"} == READING.keys() | CHANGING.keys() | OTHERS
+
+
+@pytest.mark.parametrize("form", ["mnt/{}", "{home}/mnt/{}", "file://{home}/mnt/{}", "s3://{bucket}/{}"])
+def test_the_commands_that_change_no_file_take_every_form(mounted, tmp_path, form):
+    user, bucket = mounted
+    bucket.put(f"{tmp_path.name}/f", b"hello")
+    directory = form.format(tmp_path.name, home=user.home, bucket=bucket.name)
+    for command, arguments in READING.items():
+        user.cli(*words(command, arguments, d=directory, tmp=tmp_path))
+    assert (tmp_path / "copy").read_text() == user.cli("fs", "cat", f"{directory}/*") == "hello"
+
+
+@pytest.mark.parametrize("command", CHANGING)
+def test_a_command_that_changes_files_takes_only_a_file_uri(mounted, command):
+    user, bucket = mounted
+    name = command.replace(" ", "-")
+    arguments, expected = CHANGING[command]
+    bucket.put(f"{name}/f", b"hello")
+    for directory in (f"mnt/{name}", f"s3://{bucket.name}/{name}", f"file://{user.home}/bin"):
+        user.refusal(*words(command, arguments, d=directory))
+    assert bucket.keys(f"{name}/") == [f"{name}/f"]
+    user.cli(*words(command, arguments, d=f"file://{user.home}/mnt/{name}"))
+    assert " ".join(key.removeprefix(f"{name}/") for key in bucket.keys(f"{name}/")).strip() == expected
+
+
+def test_a_move_cannot_mix_a_mount_with_another_cluster(mounted):
+    user, bucket = mounted
+    bucket.put("mixed/f", b"hello")
+    assert "same cluster" in user.refusal("fs", "mv", f"file://{user.home}/mnt/mixed/f", "/elsewhere")
+    assert bucket.keys("mixed/") == ["mixed/f"]
+
+
+def test_a_command_without_a_path_takes_the_mount_as_an_option(mounted):
+    user, bucket = mounted
+    assert bucket.name in user.cli("--mount", "mnt", "ns", "ls")
+    assert "not on a GooseFS mount" in user.refusal("--mount", "bin", "ns", "ls")
