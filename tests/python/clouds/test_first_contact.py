@@ -129,13 +129,14 @@ def test_a_new_sso_login_replaces_a_revoked_one(user, store, identity):
         assert (mount / "later").read_bytes() == b"new"
 
 
-def test_a_pods_token_does_not_go_to_the_proxy(user, store, identity):
+@pytest.mark.parametrize("exception", ["127.0.0.1", "127.0.0.1:{}"])
+def test_a_pods_token_does_not_go_to_the_proxy(user, store, identity, exception):
     with Proxy(None) as corporate, corporate.refuse():
         user.environment |= {
             "AWS_CONTAINER_CREDENTIALS_FULL_URI": f"{identity.endpoint}/pod",
             "AWS_CONTAINER_AUTHORIZATION_TOKEN": "token",
             "HTTP_PROXY": corporate.endpoint,
-            "NO_PROXY": f"example.test, 127.0.0.1:{store.server_port}",
+            "NO_PROXY": f"example.test, {exception.format(store.server_port)}",
         }
         check_like_boto3(user, store)
         assert not corporate.requests()
@@ -198,6 +199,12 @@ def test_a_self_signed_certificate_is_trusted_for_its_own_name_alone(user, varia
             user.environment["AWS_ENDPOINT_URL"] = endpoint
             assert "SSLError" in run_boto3(user)
             assert "certificate" in problems(user, own.uri)["access"]
+
+
+def test_another_programs_broken_bundle_is_ignored(user, store):
+    (user.home / "bad.pem").write_text("-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n")
+    user.environment |= KEY | {"REQUESTS_CA_BUNDLE": str(user.home / "bad.pem")}
+    check_like_boto3(user, store)
 
 
 class Tunnel(socketserver.StreamRequestHandler):

@@ -2,10 +2,12 @@
 
 import contextlib
 import re
+import subprocess
 
 import pytest
 
 from fuse.account import Account
+from fuse.conftest import needs_root
 from stores.proxy import Proxy
 from stores.s3 import Bucket
 
@@ -88,7 +90,9 @@ def test_the_commands_that_change_no_file_take_every_form(mounted, tmp_path, for
     bucket.put(f"{tmp_path.name}/f", b"hello")
     directory = form.format(tmp_path.name, home=user.home, bucket=bucket.name)
     for command, arguments in READING.items():
-        user.cli(*words(command, arguments, d=directory, tmp=tmp_path))
+        # Scripts ask `fs test` before they change a path, so an absolute one keeps naming the cluster.
+        if command != "fs test" or not directory.startswith("/"):
+            user.cli(*words(command, arguments, d=directory, tmp=tmp_path))
     assert (tmp_path / "copy").read_text() == user.cli("fs", "cat", f"{directory}/*") == "hello"
 
 
@@ -103,6 +107,39 @@ def test_a_command_that_changes_files_takes_only_a_file_uri(mounted, command):
     assert bucket.keys(f"{name}/") == [f"{name}/f"]
     user.cli(*words(command, arguments, d=f"file://{user.home}/mnt/{name}"))
     assert " ".join(key.removeprefix(f"{name}/") for key in bucket.keys(f"{name}/")).strip() == expected
+
+
+def test_a_change_of_a_link_spares_its_target(mounted):
+    user, bucket = mounted
+    bucket.put("links/run/f", b"hello")
+    directory = user.home / "mnt/links"
+    (directory / "latest").symlink_to("run")
+    (user.home / "shortcut").symlink_to(directory / "run")
+    user.cli("fs", "mv", f"file://{directory}/latest", f"file://{directory}/previous")
+    user.cli("fs", "rm", "-R", f"file://{directory}/previous/")
+    assert "not on a GooseFS mount" in user.refusal("fs", "rm", "-R", f"file://{user.home}/shortcut")
+    assert bucket.keys("links/run/f") == ["links/run/f"]
+    assert "previous" not in user.cli("fs", "ls", "mnt/links")
+
+
+def test_a_trailing_slash_selects_directories(mounted):
+    user, bucket = mounted
+    bucket.put_many({"slash/kept": b"1", "slash/d/f": b"2"})
+    assert "kept" not in user.cli("fs", "ls", f"s3://{bucket.name}/slash/*/")
+    user.refusal("fs", "mv", f"file://{user.home}/mnt/slash/kept", f"file://{user.home}/mnt/slash/missing/")
+    user.cli("fs", "rm", "-R", f"file://{user.home}/mnt/slash/*/")
+    assert [key for key in bucket.keys("slash/") if key != "slash/"] == ["slash/kept"]
+
+
+@needs_root
+def test_a_read_only_bind_mount_protects_its_files(mounted, tmp_path):
+    user, bucket = mounted
+    bucket.put("bound/f", b"hello")
+    script = 'mount --bind -o ro mnt/bound "$0"; ! goosefs fs rm "file://$0/f"'
+    subprocess.run(
+        ["unshare", "--mount", "sh", "-ec", script, tmp_path], env=user.environment, cwd=user.home, check=True
+    )
+    assert bucket.keys("bound/") == ["bound/f"]
 
 
 def test_a_move_cannot_mix_a_mount_with_another_cluster(mounted):

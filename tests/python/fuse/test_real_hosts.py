@@ -119,6 +119,12 @@ def test_each_host_of_a_shared_home_keeps_its_links(user, uri, shared_home):
         assert os.readlink(mount / "link") == f"from {host}"
         user.cli("umount", "mnt")
 
+    # The server of the home directory sees the same path on a local disk.
+    script = 'mount --bind "$0" .goosefs; hostname server; goosefs mount "$1" mnt; ls mnt; goosefs umount mnt'
+    command = ["unshare", "--mount", "--uts", "sh", "-ec", script, user.home.parent / "server", uri]
+    output = subprocess.check_output(command, env=user.environment, cwd=user.home, text=True, timeout=120)
+    assert output.endswith("links, modes and cache.\nd\n")
+
 
 @needs_root
 def test_a_local_disk_keeps_its_state_when_the_hosts_name_changes(user, uri):
@@ -162,12 +168,26 @@ def test_the_flags_of_other_tools_work(user, uri, proxy):
 
 @needs_root
 def test_shown_modes_decide_what_another_user_may_do(user, uri, bucket):
-    mount = user.mount(uri, "--allow-other", "--dir-mode", "755", "--file-mode", "600")
+    user.mount(uri)
+    user.cli("fs", "setfacl", "-m", "user:ann:r--,other::r--", f"file://{user.home}/mnt/d/f")
+    user.cli("umount", "mnt")
+    assert "any_user" in user.refusal("mount", uri, "mnt", "-o", "any_user,umask=077")
+    mount = user.mount(uri, "--allow-other", "--dir-mode", "755", "--file-mode", "640")
     assert b"stored" in (mount / "d/f").read_bytes()
     as_nobody = ["setpriv", "--reuid", "65534", "--regid", "65534", "--clear-groups", "sh", "-c"]
     for command, is_allowed in {"ls d": True, "cat d/f": False, "rm -f d/f": False, "touch new": False}.items():
         assert (subprocess.run([*as_nobody, command], cwd=mount.path).returncode == 0) == is_allowed, command
     assert bucket.keys() == ["prefix/d/f"]
+
+
+def test_a_shown_mode_opens_no_stored_file(user, tmp_path):
+    store = tmp_path / "store"
+    store.mkdir()
+    (store / "key").write_text("1")
+    (store / "key").chmod(0o600)
+    mount = user.mount(f"file://{store}", "--file-mode", "755")
+    subprocess.run("chmod u+w key; cp -a key copy; sed -i s/1/2/ key", shell=True, cwd=mount.path, check=True)
+    assert {path.name: path.stat().st_mode & 0o077 for path in store.iterdir()} == {"key": 0, "copy": 0}
 
 
 @pytest.mark.parametrize(

@@ -122,7 +122,7 @@ def test_a_missing_credential_is_named_and_an_anonymous_mount_needs_none(start_l
 
 def test_only_https_needs_ca_certificates(start_cluster, proxy, tmp_path):
     missing = str(tmp_path / "missing")
-    cluster = start_cluster(environment={"SSL_CERT_FILE": missing, "SSL_CERT_DIR": missing})
+    cluster = start_cluster(environment=dict.fromkeys(["SSL_CERT_FILE", "SSL_CERT_DIR", "REQUESTS_CA_BUNDLE"], missing))
     done = cluster.run("ns", "create", "tls", "s3://other/", *store_flags(proxy.endpoint.replace("http", "https")))
     assert "ca-certificates" in done.stderr
 

@@ -66,8 +66,14 @@ impl FromStr for Options {
             return Err(Error::Option { option: "passthrough".into(), problem: "needs a read-only mount; add ro" });
         }
         options.default_permissions |= options.acl != SessionACL::Owner && !options.any_user;
+        if options.replaces_modes() && options.any_user {
+            return Err(Error::Option {
+                option: "any_user".into(),
+                problem: "would ignore the modes; use allow_other",
+            });
+        }
         // Only the kernel knows the modes that replace the stored ones.
-        options.default_permissions |= options.replaces_modes() && !options.any_user;
+        options.default_permissions |= options.replaces_modes();
         Ok(options)
     }
 }
@@ -153,13 +159,26 @@ impl Options {
         self.any_user || self.uid.or(self.gid).is_some() || self.replaces_modes()
     }
 
-    fn replaces_modes(&self) -> bool {
+    pub(crate) fn replaces_modes(&self) -> bool {
         self.file_mode.or(self.directory_mode).is_some()
     }
 
-    pub(crate) fn shown_mode(&self, status: &FileStatus) -> Mode {
+    fn replacement(&self, status: &FileStatus) -> Option<Mode> {
         let replacement = if status.folder { self.directory_mode } else { self.file_mode };
-        replacement.filter(|_| status.symlink.is_none()).unwrap_or(status.mode)
+        replacement.filter(|_| status.symlink.is_none())
+    }
+
+    pub(crate) fn shown_mode(&self, status: &FileStatus) -> Mode {
+        self.replacement(status).unwrap_or(status.mode)
+    }
+
+    /// Returns the mode to store for a `chmod`. A program derives `requested` from the shown mode, so with a replaced
+    /// one it must not open the file to anybody else.
+    pub(crate) fn mode_to_store(&self, status: &FileStatus, requested: Mode) -> Mode {
+        match self.replacement(status) {
+            Some(_) => Mode::new(requested.bits() & (status.mode.bits() | 0o700)),
+            None => requested,
+        }
     }
 
     /// Returns whether the stored owner and group affect neither what a caller sees nor which callers have access.

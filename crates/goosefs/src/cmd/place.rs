@@ -12,8 +12,10 @@ pub use stores::find_store;
 use super::fs::wildcard;
 use super::{Context, PathArg};
 use crate::settings::{Settings, Source, network, zookeeper};
+use ::fuse::Mounted;
 use anyhow::{Context as _, ensure};
 use client::FileSystem;
+use rustix::fs::{StatVfsMountFlags, statvfs};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::net::TcpStream;
@@ -30,6 +32,8 @@ pub enum Place {
     /// An absolute path that is also on a mount.
     ClusterOrMount(PathArg),
     Store(StoreUri),
+    /// A local path that is to be changed. Its directories are resolved, but its last name may be a symbolic link.
+    Entry(PathBuf),
 }
 
 /// A GooseFS path, and the context that reaches its cluster.
@@ -67,8 +71,14 @@ impl std::str::FromStr for Place {
 pub fn any(text: &str) -> Result<PathArg, String> {
     Ok(match text.parse()? {
         Place::Cluster(path) => path,
-        place => PathArg { place: Some(Box::new(place)), ..GfsPath::root().into() },
+        place => untranslated(place, text),
     })
+}
+
+/// Like [`any`], for a command whose answer decides whether a script changes a path. An absolute path then has the
+/// same meaning in both commands.
+pub fn any_but_absolute(text: &str) -> Result<PathArg, String> {
+    if text.starts_with('/') { text.parse() } else { any(text) }
 }
 
 /// Parses the operand of a command that changes files. The command must call [`translate`].
@@ -76,11 +86,20 @@ pub fn explicit(text: &str) -> Result<PathArg, String> {
     if !text.starts_with("file://") {
         return text.parse();
     }
-    let path = any(text)?;
-    match path.place.as_deref() {
-        Some(Place::Mount(_)) => Ok(path),
-        Some(_) | None => Err("it is not on a GooseFS mount; `goosefs fuse stat` lists them".to_owned()),
+    let local = PathBuf::from(StoreUri::parse(text).map_err(|error| error.to_string())?.base);
+    let directory = resolve(local.parent().unwrap_or(&local)).map_err(|error| error.to_string())?;
+    let entry = directory.join(local.file_name().unwrap_or_default());
+    let mounted = Mounted::containing(&entry).ok_or("it is not on a GooseFS mount; `goosefs fuse stat` lists them")?;
+    // The command bypasses the kernel, which would refuse the change.
+    let usage = statvfs(&mounted.mount_point).map_err(|error| format!("its mount does not respond: {error}"))?;
+    if usage.f_flag.contains(StatVfsMountFlags::RDONLY) {
+        return Err("it is on a read-only mount".to_owned());
     }
+    Ok(untranslated(Place::Entry(entry), text))
+}
+
+fn untranslated(place: Place, text: &str) -> PathArg {
+    PathArg { place: Some(Box::new(place)), trailing_slash: text.ends_with('/'), ..GfsPath::root().into() }
 }
 
 /// Replaces each operand by its GooseFS path, and returns the context that reaches their one cluster.
@@ -90,7 +109,7 @@ pub async fn translate(operands: Vec<&mut PathArg>, context: &Context) -> anyhow
         let mut own = context.clone();
         if let Some(place) = operand.place.take() {
             let located = Box::pin(place.locate(context)).await?;
-            *operand = located.path;
+            *operand = PathArg { trailing_slash: operand.trailing_slash, ..located.path };
             own = located.context;
         }
         let first = chosen.get_or_insert_with(|| own.clone());
@@ -109,14 +128,15 @@ impl Place {
         let settings = &context.settings;
         match self {
             Place::Cluster(path) => Ok(Located { context: context.clone(), path: path.clone(), mount_point: None }),
-            Place::Mount(local) => through_mount(local, settings),
+            Place::Mount(local) => through_mount(local, &resolve(local)?, settings),
+            Place::Entry(local) => through_mount(local, local, settings),
             Place::ClusterOrMount(path) => {
                 let local = path.path.as_str();
                 let remedy = || format!("cannot look for {local} in the cluster (for the mount, write file://{local})");
                 if Box::pin(exists_in_cluster(path, settings)).await.with_context(remedy)? {
                     return Ok(Located { context: context.clone(), path: path.clone(), mount_point: None });
                 }
-                let mut located = through_mount(local.as_ref(), settings)?;
+                let mut located = through_mount(local.as_ref(), &resolve(local.as_ref())?, settings)?;
                 located.path.trailing_slash = path.trailing_slash;
                 Ok(located)
             }
@@ -162,8 +182,8 @@ pub async fn expand(places: &[Place], context: &Context) -> anyhow::Result<Vec<M
     Ok(matches)
 }
 
-fn through_mount(local: &Path, settings: &Settings) -> anyhow::Result<Located> {
-    let mount = on_mount(local, settings)?.with_context(|| format!("{} leads out of its mount", local.display()))?;
+fn through_mount(local: &Path, resolved: &Path, settings: &Settings) -> anyhow::Result<Located> {
+    let mount = on_mount(resolved, settings)?.with_context(|| format!("{} leads out of its mount", local.display()))?;
     let trailing_slash = local.as_os_str().as_encoded_bytes().ends_with(b"/");
     let path = PathArg { trailing_slash, ..mount.path.into() };
     Ok(Located { context: Context::new(mount.settings), path, mount_point: Some(mount.mount_point) })

@@ -36,6 +36,10 @@ pub(super) fn xattr_names(entry: &Entry) -> impl Iterator<Item = &str> {
 
 impl Vfs {
     pub(super) async fn get_acl(&self, caller: Caller, id: INodeNo, scope: AclScope) -> Result<Vec<u8>> {
+        // The kernel would follow an ACL instead of the shown mode.
+        if self.config.options.replaces_modes() {
+            return Err(Errno::NO_XATTR);
+        }
         let node = self.node(caller, id).await?;
         let timeout = self.config.options.attr_timeout(&node.entry()).saturating_add(GRACE);
         if node.state.lock().valid_for(timeout).is_zero() {
@@ -54,7 +58,7 @@ impl Vfs {
     pub(super) async fn set_acl(&self, caller: Caller, id: INodeNo, scope: AclScope, value: &[u8]) -> Result<()> {
         let node = self.node(caller, id).await?;
         let _content = node.content.write().await;
-        if node.link() == Link::Unlinked {
+        if node.link() == Link::Unlinked || self.config.options.replaces_modes() {
             return Err(Errno::EOPNOTSUPP);
         }
         let fs = self.client(caller);

@@ -98,7 +98,7 @@ impl Vfs {
             let owner = uid.map(|uid| self.users.changed_owner(&entry.status.owner, uid).ok_or(Errno::EINVAL));
             let group = gid.map(|gid| self.users.changed_group(&entry.status.group, gid).ok_or(Errno::EINVAL));
             let change = Change {
-                mode: set.mode.map(|mode| self.keep_setgid(caller, &entry, mode)),
+                mode: set.mode.map(|mode| options.mode_to_store(&entry.status, self.keep_setgid(caller, &entry, mode))),
                 owner: owner.transpose()?,
                 group: group.transpose()?,
                 modified: mtime.map(time_to_set),

@@ -10,6 +10,7 @@ use crate::error::UfsError;
 use crate::property::{Properties, Setting};
 use crate::uri::{Scheme, StoreUri};
 use reqsign_core::{Context, OsEnv};
+use rustls::pki_types::CertificateDer;
 use std::net::IpAddr;
 use types::Secret;
 
@@ -184,9 +185,10 @@ fn ca_bundle(config: &AwsConfig) -> Result<network::Bundle, String> {
     if let Some(path) = config.setting("ca_bundle") {
         return network::read_bundle(&path);
     }
-    // This variable is often set for other programs, and may name a directory or a missing file.
+    // This variable is often set for other programs, and may name a directory, or a file that is of no use.
     let bundle = config.variable("REQUESTS_CA_BUNDLE").and_then(|path| network::read_bundle(&path).ok());
-    Ok(bundle.unwrap_or_default())
+    let is_usable = |certificate: &CertificateDer<'_>| webpki::anchor_from_trusted_cert(certificate).is_ok();
+    Ok(bundle.into_iter().flatten().filter(is_usable).collect())
 }
 
 impl ObjectStore {

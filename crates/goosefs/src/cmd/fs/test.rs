@@ -9,7 +9,7 @@ use std::process::ExitCode;
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Example:\n  goosefs fs test -f /data/_SUCCESS && echo done")]
 pub struct Args {
-    #[arg(value_name = "PATH", value_parser = place::any)]
+    #[arg(value_name = "PATH", value_parser = place::any_but_absolute)]
     pub(super) path: PathArg,
     #[command(flatten)]
     condition: Condition,

@@ -157,6 +157,11 @@ pub async fn run_at(args: PathArgs, context: &Context) -> CommandResult {
             if served.is_none() {
                 return Box::pin(unmounted::run(&uri.to_string(), args.store, args.write, args.json)).await;
             }
+            if !args.json {
+                eprintln!(
+                    "Checking the servers that cache {uri}. With --endpoint-url or --region, it is checked directly."
+                );
+            }
             served
         }
         _ if has_store_options => anyhow::bail!("--write and the options of a store need its URI, such as s3://bucket"),

@@ -1,6 +1,6 @@
 //! Accepts the flags and options of fstab, Mountpoint, s3fs and rclone, or names their equivalent.
 
-use super::StoreArgs;
+use super::{Args, StoreArgs};
 use clap::Args as _;
 use std::ffi::OsString;
 
@@ -20,11 +20,11 @@ pub struct OptionFlags {
     #[arg(long, value_name = "ID")]
     gid: Option<u32>,
     /// Show all files with this octal mode, such as 755 to run scripts
-    #[arg(long, value_name = "MODE", alias = "file-perms")]
-    file_mode: Option<String>,
+    #[arg(long, value_name = "MODE", alias = "file-perms", value_parser = parse_mode)]
+    file_mode: Option<u16>,
     /// Show all directories with this octal mode
-    #[arg(long, value_name = "MODE", alias = "dir-perms")]
-    dir_mode: Option<String>,
+    #[arg(long, value_name = "MODE", alias = "dir-perms", value_parser = parse_mode)]
+    dir_mode: Option<u16>,
     #[arg(long, hide = true)]
     auto_unmount: bool,
     /// Asks for something that every mount does.
@@ -41,11 +41,15 @@ impl OptionFlags {
             self.auto_unmount.then(|| "auto_unmount".to_owned()),
             self.uid.map(|id| format!("uid={id}")),
             self.gid.map(|id| format!("gid={id}")),
-            self.file_mode.as_ref().map(|mode| format!("file_mode={mode}")),
-            self.dir_mode.as_ref().map(|mode| format!("dir_mode={mode}")),
+            self.file_mode.map(|mode| format!("file_mode={mode:o}")),
+            self.dir_mode.map(|mode| format!("dir_mode={mode:o}")),
         ];
         options.into_iter().flatten().collect()
     }
+}
+
+fn parse_mode(text: &str) -> Result<u16, &'static str> {
+    u16::from_str_radix(text, 8).map_err(|_| "expected an octal mode, such as 755")
 }
 
 /// Returns the advice for a flag that only another tool has. Its name has hyphens, and no leading ones.
@@ -95,14 +99,14 @@ pub fn equivalent(name: &str) -> Option<&'static str> {
 }
 
 /// Turns each option of `-o` that names a flag of the store into that flag, because fstab can pass only options. The
-/// option of another tool becomes an unknown flag, whose error names the equivalent.
+/// option of another tool becomes an unknown flag, whose error names the equivalent. Mountpoint's options are its flags,
+/// with their hyphens.
 pub fn from_options(arguments: Vec<OsString>) -> Vec<OsString> {
     let store = StoreArgs::augment_args(clap::Command::default());
-    let is_flag = |name: &str| {
-        let has_name = |flag: &clap::Arg| {
-            flag.get_long() == Some(name) || flag.get_all_aliases().is_some_and(|aliases| aliases.contains(&name))
-        };
-        store.get_arguments().any(has_name) || (equivalent(name).is_some() && name != "umask")
+    let all = Args::augment_args(clap::Command::default());
+    let is_flag = |given: &str, name: &str| {
+        let is_of_another_tool = equivalent(name).is_some() && name != "umask";
+        has_flag(&store, name) || is_of_another_tool || (given.contains('-') && has_flag(&all, given))
     };
     let mut rewritten = Vec::new();
     let mut arguments = arguments.into_iter().peekable();
@@ -116,13 +120,20 @@ pub fn from_options(arguments: Vec<OsString>) -> Vec<OsString> {
             continue;
         };
         for option in options.split(',').map(str::trim).filter(|option| !option.is_empty()) {
-            let (name, value) = option.split_at(option.find('=').unwrap_or(option.len()));
-            let name = name.replace('_', "-");
-            rewritten.push(if is_flag(&name) { format!("--{name}{value}") } else { format!("-o{option}") }.into());
+            let (given, value) = option.split_at(option.find('=').unwrap_or(option.len()));
+            let name = given.replace('_', "-");
+            rewritten
+                .push(if is_flag(given, &name) { format!("--{name}{value}") } else { format!("-o{option}") }.into());
         }
     }
     rewritten.extend(arguments);
     rewritten
+}
+
+fn has_flag(command: &clap::Command, name: &str) -> bool {
+    command.get_arguments().any(|flag| {
+        flag.get_long() == Some(name) || flag.get_all_aliases().is_some_and(|aliases| aliases.contains(&name))
+    })
 }
 
 #[cfg(test)]
@@ -139,6 +150,10 @@ mod tests {
         assert_eq!(
             rewrite("mount -o rw,cache_size=1GB,umask=022 -ourl=http://a_b,iam_role -- -o region=a"),
             "mount -orw --cache-size=1GB -oumask=022 --url=http://a_b --iam-role -- -o region=a"
+        );
+        assert_eq!(
+            rewrite("mount -o read-only,allow-other,allow_root"),
+            "mount --read-only --allow-other -oallow_root"
         );
     }
 

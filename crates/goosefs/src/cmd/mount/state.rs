@@ -23,6 +23,8 @@ use types::{Entropy, HostMount};
 const ID_FILE: &str = "id";
 /// Holds the host and the mount point that used the directory last.
 const MOUNT_POINT_FILE: &str = "mount-point";
+/// Marks a directory that a host has used through a shared file system. To the server of that, it looks local.
+const SHARED_FILE: &str = "shared";
 const CONCURRENT_MOUNTS_MAX: usize = 10_000;
 /// How long to wait for the servers of the previous mount at the same point. They stop shortly after a plain
 /// `fusermount3 -u`, but stay after a lazy one until the last file is closed.
@@ -83,17 +85,25 @@ impl State {
 
         let mut existing = Existing::list(parent, &prefixes)?;
         existing.sort_by_key(|it| (it.holder != holder, it.host() != host));
-        let others = existing.extract_if(.., |it| is_shared && it.host() != host).collect::<Vec<_>>();
+        let is_foreign = |it: &mut Existing| {
+            it.host() != host && (is_shared || (!is_requested && it.directory.join(SHARED_FILE).exists()))
+        };
+        let others = existing.extract_if(.., is_foreign).collect::<Vec<_>>();
         let other_host = others.iter().map(Existing::host).find(|name| !name.is_empty());
         let has_served = existing.first().is_some_and(|it| it.holder == holder);
         let mut timeout = if has_served { PREDECESSOR_TIMEOUT } else { Duration::ZERO };
 
-        let new_prefix = if is_shared { format!("{}{}-", prefixes[0], digest(&[&host])) } else { prefixes[0].clone() };
+        let has_other_hosts = is_shared || !others.is_empty();
+        let new_prefix =
+            if has_other_hosts { format!("{}{}-", prefixes[0], digest(&[&host])) } else { prefixes[0].clone() };
         let numbered = (1..=CONCURRENT_MOUNTS_MAX).map(|number| parent.join(format!("{new_prefix}{number}")));
         for directory in existing.into_iter().map(|it| it.directory).chain(numbered) {
             create_private(&directory)?;
             if let Some(lock) = lock_within(&directory.join("lock"), std::mem::take(&mut timeout))? {
                 write_private(&directory.join(MOUNT_POINT_FILE), holder.as_bytes())?;
+                if is_shared {
+                    write_private(&directory.join(SHARED_FILE), &[])?;
+                }
                 let stored_id = read_id(&directory)?;
                 let id = stored_id.unwrap_or_else(|| SystemEntropy.next_u128());
                 let is_formatted = stored_id.is_some();

@@ -48,10 +48,9 @@ pub fn describe_cluster(settings: &Settings, cluster: &ClientOptions) -> BTreeMa
     described
 }
 
-/// Returns `None` if `local` is on no GooseFS mount. The path need not exist.
+/// Returns `None` if the absolute path `local` is on no GooseFS mount. It need not exist, and no link is followed.
 pub fn on_mount(local: &Path, settings: &Settings) -> anyhow::Result<Option<OnMount>> {
-    let local = resolve(local)?;
-    let Some(mounted) = Mounted::containing(&local) else { return Ok(None) };
+    let Some(mounted) = Mounted::containing(local) else { return Ok(None) };
     let origin = mounted.origin()?;
     let rest = local.strip_prefix(&mounted.mount_point)?;
     let rest = rest.to_str().with_context(|| format!("cannot use {}: the name is not UTF-8", local.display()))?;
@@ -64,9 +63,9 @@ pub fn on_mount(local: &Path, settings: &Settings) -> anyhow::Result<Option<OnMo
     }))
 }
 
-/// Like [`on_mount`], for a path that must be on a mount.
+/// Like [`on_mount`], for any path that leads to a mount.
 pub fn mount_at(local: &Path, settings: &Settings) -> anyhow::Result<OnMount> {
-    let mount = on_mount(local, settings)?;
+    let mount = on_mount(&resolve(local)?, settings)?;
     mount.with_context(|| format!("{local:?} is not on a GooseFS mount; `goosefs fuse stat` lists them"))
 }
 

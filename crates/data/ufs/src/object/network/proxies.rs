@@ -2,7 +2,8 @@
 
 use crate::object::options::Proxy;
 use crate::object::s3::host_of;
-use reqwest::{NoProxy, Url};
+use hyper_util::client::proxy::matcher::Matcher;
+use reqwest::Url;
 
 /// The credential service of ECS, which a relative URI names.
 const CONTAINER_SERVICE_HOST: &str = "169.254.170.2";
@@ -25,25 +26,53 @@ pub fn choose(bucket_url: &str, own: Option<&Proxy>) -> reqwest::Proxy {
     }
     let http = variable("http_proxy").or_else(|| variable("all_proxy"));
     let https = variable("https_proxy").or_else(|| variable("all_proxy"));
-    let exceptions = variable("no_proxy").unwrap_or_default();
-    let excepted_hosts = NoProxy::from_string(&exceptions);
-    let rule = reqwest::Proxy::custom(move |url| {
+    let exceptions = Exceptions::new(variable("no_proxy").unwrap_or_default());
+    reqwest::Proxy::custom(move |url| {
         let proxy = if url.scheme() == "https" { &https } else { &http };
-        proxy.clone().filter(|_| !is_container_service(url) && !is_excepted(url, &exceptions))
-    });
-    rule.no_proxy(excepted_hosts)
+        proxy.clone().filter(|_| !is_container_service(url) && !exceptions.contain(url))
+    })
 }
 
-/// Matches `*` and the entries that have a port. [`NoProxy`] matches names and networks.
-fn is_excepted(url: &Url, exceptions: &str) -> bool {
-    let address =
-        format!(".{}:{}", url.host_str().unwrap_or_default(), url.port_or_known_default().unwrap_or_default());
-    let is_match = |entry: &str| address.ends_with(&format!(".{}", entry.trim_start_matches('.').to_lowercase()));
-    exceptions.split(',').map(str::trim).any(|entry| entry == "*" || is_match(entry))
+/// The entries of `no_proxy`. reqwest applies none of them to a custom rule.
+struct Exceptions {
+    text: String,
+    /// Intercepts all hosts but those that match a name or a network. Its proxy is never contacted.
+    hosts: Matcher,
+}
+
+impl Exceptions {
+    fn new(text: String) -> Exceptions {
+        Exceptions { hosts: Matcher::builder().all("http://localhost").no(text.as_str()).build(), text }
+    }
+
+    fn contain(&self, url: &Url) -> bool {
+        let port = url.port_or_known_default().unwrap_or_default();
+        let address = format!(".{}:{port}", url.host_str().unwrap_or_default());
+        let has_port = |entry: &str| address.ends_with(&format!(".{}", entry.trim_start_matches('.').to_lowercase()));
+        self.text.split(',').map(str::trim).any(|entry| entry == "*" || has_port(entry))
+            || url.as_str().parse().is_ok_and(|uri| self.hosts.intercept(&uri).is_none())
+    }
 }
 
 /// Returns a variable that is not empty, in the given spelling or else in upper case.
 fn variable(name: &str) -> Option<String> {
     let value = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     value(name).or_else(|| value(&name.to_uppercase()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_exception_is_a_name_an_address_or_a_network_and_may_have_a_port() {
+        let exceptions = Exceptions::new("127.0.0.1, .corp.test,10.0.0.0/8,minio:9000".to_owned());
+        let contain = |url: &str| exceptions.contain(&Url::parse(url).expect("a URL"));
+        for url in ["http://127.0.0.1:80", "https://s3.corp.test", "http://10.1.2.3:9000", "http://minio:9000"] {
+            assert!(contain(url), "{url}");
+        }
+        for url in ["http://127.0.0.2", "https://notcorp.test", "http://minio:9001", "http://myminio:9000"] {
+            assert!(!contain(url), "{url}");
+        }
+    }
 }
