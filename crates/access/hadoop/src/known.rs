@@ -35,28 +35,40 @@ struct Directory {
     is_complete: bool,
 }
 
-/// Writes the version and entry of a known file, and opens it if the request has a handle. Writes nothing for any other
-/// path. The master rechecks the file if the freshness requires it. If the time may not be the store's, the file's
-/// generation follows.
+/// Describes a file that the master knows, and opens it if the request has a handle. The master rechecks the file if
+/// the freshness requires it.
+///
+/// The response holds the file's version and entry. If the modification time may differ from the store's, the file's
+/// generation follows. For any other path, the response is empty.
 pub async fn file(master: Refresh<'_>, request: &mut Request, response: &mut Response) -> Result<()> {
-    let (path, handle) = (request.path()?, request.optional::<u64>());
+    let path = request.path()?;
+    let handle = request.optional::<u64>();
+
     // Without this step, the master would look an unknown name up in the store, and the connector would do so again.
-    if master.known(&path).await?.as_ref().and_then(stored_version).is_none() {
+    let is_known = master.known(&path).await?.as_ref().and_then(stored_version).is_some();
+    if !is_known {
         return Ok(());
     }
+
+    // Only an open needs the permission to read.
     let lookup = Lookup { access: handle.map(|_| Right::READ), ..Lookup::default() };
     let found = async { unless_missing(master.fs.files().entry_with(&path, lookup).await) };
     let Some(entry) = within(master.store_timeout, found).await? else { return Ok(()) };
     let is_estimated = has_estimated_time(&entry);
     let status = stored_status(entry);
+    // The file may have changed since the first lookup.
     let Some(tag) = stored_version(&status) else { return Ok(()) };
+
     files::write_status(response.bytes(tag), &status, &types::Acl::EMPTY, UnixMs(0));
     files::write_blocks(master.fs, response, &[]).await;
     if is_estimated {
         response.number(status.file.to_wire());
     }
     if let Some(handle) = handle {
-        handles::get(handle.cast_signed())?.fill(Reader::new(master.fs, master.fs.open_pinned(status)?));
+        let slot = handles::get(handle.cast_signed())?;
+        // The response has named this version, so the reader must not switch to a newer one.
+        let reader = master.fs.open_pinned(status)?;
+        slot.fill(Reader::new(master.fs, reader));
     }
     Ok(())
 }
