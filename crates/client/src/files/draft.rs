@@ -171,6 +171,7 @@ impl Files {
         FileError::check("write", path.as_str(), response.failure)?;
         let entry = Entry::from_wire(response.entry.unwrap_or_default())?;
         let (lease, ended) = oneshot::channel();
+        // From here on, an error drops `lease`, which makes this task abort the draft.
         tokio::spawn(self.clone().hold_lease(path.clone(), entry.status.file, ended));
         let write_type = WriteType::from_number(response.write_type).ok_or_else(|| {
             let what = format!("write type {} is unknown", response.write_type);
@@ -178,7 +179,8 @@ impl Files {
         })?;
         let destination = Destination::Draft(entry.status.file.container());
         let data = DataWriter::new(self.fs.clone(), entry.status.clone(), write_type, destination);
-        let (files, allows_transfers) = (self.clone(), response.allows_transfers);
+        let files = self.clone();
+        let allows_transfers = response.allows_transfers;
         Ok(Draft {
             files,
             entry,
@@ -314,6 +316,7 @@ impl Draft {
                 Some(base) => base.commit_and_link(&self.files, &mut self.data).await,
                 None => self.data.commit_streams().await,
             };
+            // A worker reports every failed condition of the store as `AlreadyExists`.
             committed.map_err(|error| match (error.kind(), self.condition) {
                 (ErrorKind::AlreadyExists, Condition::Generation(_)) => FileError::new(Reason::ConditionFailed, error),
                 _ => error.into(),

@@ -122,8 +122,10 @@ impl Generation {
             && checked_at.elapsed() >= REFRESH_INTERVAL + REFRESH_INTERVAL_PER_BLOCK * block_count
             && self.fs.shared.workers.has_several()
         {
-            (state.checked_at, state.requested_bytes) = (Some(Instant::now()), 0);
-            let (fs, opened) = (self.fs.clone(), Arc::clone(&self.status));
+            state.checked_at = Some(Instant::now());
+            state.requested_bytes = 0;
+            let fs = self.fs.clone();
+            let opened = Arc::clone(&self.status);
             state.refresh.insert(JoinSet::new()).spawn(async move {
                 let current = fs.status_with(&opened.path, Freshness::KNOWN).await.ok()?;
                 (current.file == opened.file).then_some(current.blocks)
@@ -145,7 +147,8 @@ impl Generation {
     /// wait for the copy, and a failure does not affect the read.
     pub(super) fn request_passive_copy<'a>(&'a self, part: BlockRange, source: &'a WorkerStatus) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            let (workers, master) = (&self.fs.shared.workers, &self.fs.shared.master);
+            let workers = &self.fs.shared.workers;
+            let master = &self.fs.shared.master;
             if self.fs.is_local(&source.host, source.port).await {
                 return;
             }

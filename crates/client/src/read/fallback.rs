@@ -90,7 +90,8 @@ impl Fallbacks {
                 let opened = opened
                     .inspect_err(|error| tracing::warn!(%error, "cannot open the under store for fallback reads"))
                     .ok()?;
-                let (clock, entropy) = (Arc::new(SystemClock), Arc::new(SystemEntropy));
+                let clock = Arc::new(SystemClock);
+                let entropy = Arc::new(SystemEntropy);
                 let options = LayerOptions {
                     attempt_timeout: STORE_TIMEOUT,
                     read_timeout: STORE_TIMEOUT,
@@ -101,7 +102,8 @@ impl Fallbacks {
                 stores.entry((mount, uri)).or_insert((Arc::new(store), meter)).clone()
             }
         };
-        let (usage, latency) = (self.usage.clone(), self.latency.clone());
+        let usage = self.usage.clone();
+        let latency = self.latency.clone();
         Some(Fallback { store, key, version, mount: file.mount_id, usage, meter, latency })
     }
 }
@@ -109,12 +111,14 @@ impl Fallbacks {
 impl Fallback {
     /// Starts to read `range`, and waits for its first chunk.
     pub(crate) async fn open(self, range: Range<u64>) -> Result<FallbackRead, UfsError> {
-        let (opened_at, length) = (Instant::now(), range.end - range.start);
+        let opened_at = Instant::now();
+        let length = range.end - range.start;
         self.usage.start_reporting();
         let mut body = self.store.read(&self.key, range, Some(&self.version)).await?.body;
         let first = body.next().await.transpose()?;
         let latency_sample = ReadClass::of(self.mount, length).map(|class| (self.latency, class));
-        let (body, meter) = (Mutex::new(body), self.meter);
+        let body = Mutex::new(body);
+        let meter = self.meter;
         Ok(FallbackRead {
             first,
             body,

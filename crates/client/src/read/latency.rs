@@ -147,7 +147,8 @@ impl FileSystem {
 impl LatencyTracker {
     /// Records a completed read from `worker`. A slow verdict resets the worker's samples.
     fn record_worker(&self, worker: WorkerId, class: ReadClass, bytes: u64, waited: Duration) -> Verdict {
-        let (mut state, now) = (self.0.lock(), Instant::now());
+        let mut state = self.0.lock();
+        let now = Instant::now();
         let stats = state.workers.entry((worker, class)).or_default();
         stats.samples.record(bytes, waited);
         let stats = *stats;
@@ -174,7 +175,8 @@ impl LatencyTracker {
 
     /// Records a completed read from the under store.
     pub(crate) fn record_store(&self, class: ReadClass, bytes: u64, waited: Duration) {
-        let (mut state, now) = (self.0.lock(), Instant::now());
+        let mut state = self.0.lock();
+        let now = Instant::now();
         let (samples, time) = state.stores.entry(class).or_insert_with(|| (Samples::default(), now));
         if now.duration_since(*time) >= SAMPLE_LIFETIME {
             *samples = Samples::default();
@@ -194,7 +196,8 @@ impl LatencyTracker {
     }
 
     pub(crate) fn record_trial(&self, worker: WorkerId, class: ReadClass) {
-        let (mut state, now) = (self.0.lock(), Instant::now());
+        let mut state = self.0.lock();
+        let now = Instant::now();
         let stats = state.workers.entry((worker, class)).or_default();
         if stats.trials_since.is_none_or(|time| now.duration_since(time) >= SAMPLE_LIFETIME) {
             stats.trials = 0;

@@ -98,6 +98,7 @@ impl Generation {
             }
             if let Ok(source) = source {
                 source.stream.lease().inspect(|lease| self.retain_lease(lease));
+                // The time says nothing about this worker if it includes another worker's attempt or a rate limit.
                 if Some(source.worker.worker) == first_worker && !self.status.is_rate_limited() {
                     self.fs.record_latency(self.status.mount_id, &source.worker, part.length, started.elapsed());
                 }

@@ -34,6 +34,7 @@ impl FileSystem {
     pub async fn open(&self, path: &GfsPath) -> Result<Reader> {
         let status = self.status_to_open(path).await?;
         self.record_open(&status);
+        // The caller has not seen this status, so the first read may still switch to a version of another length.
         Ok(Reader { is_length_known: AtomicBool::new(false), ..self.open_status(status)? })
     }
 
@@ -121,6 +122,7 @@ impl Reader {
     pub async fn read_at(&self, offset: u64, length: u64) -> Result<Bytes> {
         let retry = self.current().fs.read_retry();
         loop {
+            // This is noted before the read, because a concurrent read may switch the version while this one runs.
             let is_settled = self.replacement.get().is_some();
             let outcome = retry.run(|| self.current().read_at(offset, length)).await;
             if let Some(data) = self.settle(is_settled, outcome).await? {
@@ -159,6 +161,7 @@ impl Reader {
         }
         match outcome {
             outcome if was_settled => outcome.map(Some),
+            // The first success pins the version. If a concurrent read has switched it, this data is from the old one.
             Ok(value) => Ok(self.replacement.get_or_init(|| None).is_none().then_some(value)),
             Err(error) => self.switch_version(error).await.map(|()| None),
         }
@@ -174,6 +177,7 @@ impl Reader {
                 newer.seek(cursor.position);
                 self.replacement.get_or_init(|| Some(newer));
             }
+            // A concurrent read may have decided first, for either version.
             if matches!(self.replacement.get(), Some(Some(_))) { Ok(()) } else { Err(error) }
         })
     }

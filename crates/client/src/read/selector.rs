@@ -102,6 +102,7 @@ impl<'a> Selector<'a> {
             // The recovery futures are boxed because they are large and rarely needed.
             let mut source = match current {
                 Ok(source) => source,
+                // A lasting error, such as a denial, is final. Corruption is not, because the store has its own copy.
                 Err(failure) if !failure.kind().is_transient() && failure.kind() != ErrorKind::Corrupt => {
                     return Err(failure);
                 }
@@ -122,6 +123,7 @@ impl<'a> Selector<'a> {
                         starts_stream,
                     }));
                 }
+                // `part` is never empty, so the worker's block is shorter than the master has recorded.
                 Winner::Worker(Ok(None)) => {
                     let error = self.file.short_block_error(part);
                     let status = Status::data_loss(error.to_string());
@@ -132,6 +134,7 @@ impl<'a> Selector<'a> {
             // The data as a whole did not match the under store's checksum, so the earlier chunks are invalid too.
             if rpc::invalidates_sent_data(&status) {
                 self.file.integrity.record_mismatch(status.message());
+                // Another source can take over only if none of those chunks was kept or returned.
                 if progress.holds_data || !starts_stream || self.file.integrity.is_violated() {
                     progress.is_invalidated = true;
                     return Err(error);

@@ -79,6 +79,8 @@ impl Generation {
                     self.cursor.position += length_of(&data);
                     return Ok(Some(data));
                 }
+                // The stream leaves the cursor during the wait. A cancelled call thus drops it, and the next call opens
+                // a new one at the position.
                 let source = match self.cursor.worker.take() {
                     Some(source) => Ok(source),
                     None => self.open_block(part).await,
@@ -113,7 +115,8 @@ impl Generation {
     /// Moves the cursor past `chunk`, which is the start of `part`, and prepares for the following data.
     fn advance(&mut self, chunk: WorkerChunk, part: BlockRange) -> Bytes {
         let WorkerChunk { data, source, waited, starts_stream } = chunk;
-        let (cursor, length) = (&mut self.cursor, length_of(&data));
+        let cursor = &mut self.cursor;
+        let length = length_of(&data);
         if starts_stream {
             // The new stream holds the lease now.
             cursor.next_lease = None;
@@ -133,6 +136,7 @@ impl Generation {
         self.lease_next_block(&source, remaining_bytes);
         self.fs.shared.hints.files.record_read(length);
         self.hint_next_blocks();
+        // A stream covers one block, because the next block may be on another worker.
         self.cursor.worker = (remaining_bytes > 0).then_some(source);
         data
     }

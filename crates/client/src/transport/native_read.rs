@@ -85,6 +85,7 @@ impl NativeRead {
                 Ok(Some(mut data)) => {
                     data.truncate(to_usize(self.remaining.length));
                     self.advance(&data);
+                    // The connection has worked, so `retry` must not blame a later failure on its idle time.
                     self.pooled.was_idle = false;
                     return Ok(Some(data).filter(|data| !data.is_empty()));
                 }

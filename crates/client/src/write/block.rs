@@ -36,7 +36,8 @@ impl BlockWrite {
         write_type: WriteType,
         admission: Admission,
     ) -> Result<BlockWrite> {
-        let (shared, path) = (&fs.shared, file.path.as_str());
+        let shared = &fs.shared;
+        let path = file.path.as_str();
         let config = fs.config();
         let live = shared.workers.live(&shared.master, "write", path).await?;
         let is_async = write_type == WriteType::AsyncThrough;
@@ -121,7 +122,8 @@ impl BlockWrite {
     }
 
     fn check_replica_count(&self) -> Result<()> {
-        let (found, needed) = (self.replicas.len(), self.replicas_min);
+        let found = self.replicas.len();
+        let needed = self.replicas_min;
         if found < needed { Err(Error::TooFewWorkers { path: self.path.clone(), found, needed }) } else { Ok(()) }
     }
 }

@@ -22,7 +22,8 @@ pub(crate) async fn link_blocks(
     uploader: Option<WorkerId>,
     is_cached: bool,
 ) {
-    let (workers, path) = (&fs.shared.workers, base.path.as_str());
+    let workers = &fs.shared.workers;
+    let path = base.path.as_str();
     let Ok(live) = workers.live(&fs.shared.master, "write", path).await else { return };
     let mut holders = holders(&live, base);
     holders.extend(uploader.filter(|_| !is_cached));

@@ -85,7 +85,9 @@ impl Transfer {
             let opened = workers.unless_hung(worker, PROBE_TIMEOUT, Box::pin(start(connection.service(), open))).await;
             match opened {
                 Ok(streams) => {
-                    let (fs, subject, worker) = (fs.clone(), subject.to_owned(), worker.clone());
+                    let fs = fs.clone();
+                    let subject = subject.to_owned();
+                    let worker = worker.clone();
                     return Ok(streams.map(|(requests, responses)| Transfer {
                         fs,
                         subject,

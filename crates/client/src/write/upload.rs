@@ -43,7 +43,8 @@ async fn open_preferring(
     destination: &Destination,
     preferred: Option<WorkerId>,
 ) -> Result<WorkerStream> {
-    let (workers, path) = (&fs.shared.workers, file.path.as_str());
+    let workers = &fs.shared.workers;
+    let path = file.path.as_str();
     let live = workers.live(&fs.shared.master, "write", path).await?;
     let mut candidates: Vec<&WorkerStatus> = live.members.iter().collect();
     let random_index = usize::try_from(fs.operation_id().0 % 1_000_000_007).unwrap_or(0) % candidates.len().max(1);

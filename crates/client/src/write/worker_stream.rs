@@ -53,7 +53,8 @@ pub(super) async fn open(
     admission: Admission,
 ) -> (Vec<WorkerStream>, Option<Error>) {
     let mut untried = workers.into_iter().take(count + SPARE_WORKERS).peekable();
-    let (mut opened, mut failure) = (Vec::with_capacity(count), None);
+    let mut opened = Vec::with_capacity(count);
+    let mut failure = None;
     while opened.len() < count && untried.peek().is_some() {
         let next: Vec<WorkerStatus> = untried.by_ref().take(count - opened.len()).collect();
         let probe_timeout = if untried.peek().is_some() { PROBE_TIMEOUT } else { LAST_PROBE_TIMEOUT };
@@ -102,7 +103,9 @@ impl WorkerStream {
             WriteTarget::Block { .. } => StoreTraffic::None,
             WriteTarget::Upload(upload) => StoreTraffic::Upload { mount_id: upload.mount_id },
         };
-        let (fs, subject, worker) = (fs.clone(), subject.to_owned(), worker.clone());
+        let fs = fs.clone();
+        let subject = subject.to_owned();
+        let worker = worker.clone();
         let mut opened = WorkerStream { fs, subject, worker, stream, traffic, probe_timeout };
         if admission == Admission::BeforeData {
             opened.flush(Flush::Received).await?;

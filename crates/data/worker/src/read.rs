@@ -319,6 +319,7 @@ impl BlockRead {
     async fn try_next_chunk(&mut self) -> Result<Option<Chunk>, WorkerError> {
         if let Source::Fetch(subscription) = &self.source {
             let max_bytes = (self.end_offset - self.next_offset).min(self.allowance.chunk_bytes);
+            // The fetch may have begun as a prefetch, but this read now waits for it.
             subscription.promote(if self.spec.is_load { Priority::Bulk } else { Priority::Reader });
             match subscription.receive(self.next_offset, max_bytes).await {
                 Received::Bytes(bytes) => {
@@ -384,7 +385,8 @@ impl BlockRead {
 
     /// Computes `block_range` and `end_offset` from the file's metadata, and discards the prefetch window.
     fn compute_range(&mut self) -> Result<(), WorkerError> {
-        let (file, spec) = (&self.file, &self.spec);
+        let file = &self.file;
+        let spec = &self.spec;
         self.prefetch.window = None;
         self.block_range = if file.complete {
             file.range_of(spec.block)

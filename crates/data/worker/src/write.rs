@@ -467,6 +467,8 @@ impl StoreWrite {
         let mounted = writes.mounts.get(mount).await?;
         let append = proto::convert::draft::append_from_wire(store_path);
         let (file, key) = if let Some(container) = append.or_else(|| proto::convert::draft::from_wire(store_path)) {
+            // The path of a draft names only its container. The key comes from the master, so a client cannot choose
+            // which object it replaces.
             let file = writes.resolver.for_write(&caller, container).await?;
             let key = file.key.as_deref().filter(|_| file.draft.is_some() && file.mount == mount);
             let key = parse_key(key.ok_or_else(|| WorkerError::Invalid(format!("{mount} has no draft {container}")))?)?;
@@ -511,7 +513,6 @@ impl StoreWrite {
         };
         writes.metrics.store_write_streams.inc();
         let renewal = Renewal { caller, renewed_at: writes.clock.monotonic() };
-        let (written_bytes, caches_next_block, cached_block) = (0, false, None);
         let mut write = StoreWrite {
             writes,
             file,
@@ -520,10 +521,10 @@ impl StoreWrite {
             mounted,
             key,
             writer,
-            written_bytes,
+            written_bytes: 0,
             copied_bytes: 0,
-            caches_next_block,
-            cached_block,
+            caches_next_block: false,
+            cached_block: None,
             _listed: listed,
         };
         if append.is_some() {
@@ -551,12 +552,15 @@ impl StoreWrite {
 
     /// Appends `data` to the cached copy of the current block, if there is one.
     async fn append_to_cache(&mut self, data: &Bytes, checksums: Checksums) -> Result<(), WorkerError> {
-        let (writes, file) = (&self.writes, &self.file);
+        let writes = &self.writes;
+        let file = &self.file;
         if std::mem::take(&mut self.caches_next_block)
             && file.cacheable
             && let Some(block) = file.container.block(self.written_bytes / file.block_bytes)
         {
-            let (writes, file, caller) = (Arc::clone(writes), Arc::clone(file), self.renewal.caller.clone());
+            let writes = Arc::clone(writes);
+            let file = Arc::clone(file);
+            let caller = self.renewal.caller.clone();
             // The block is evictable, because the under store will have it.
             self.cached_block = Some(BlockWrite::begin(writes, caller, file, block, Class::Evictable).await?);
         }
@@ -597,6 +601,7 @@ impl StoreWrite {
                 current.container == self.file.container && !current.complete
             }
             Err(error) => {
+                // Nothing has asked the store to complete the upload, so a new leader need not wait for it.
                 completion.settle();
                 self.abort().await;
                 return Err(error);
@@ -615,6 +620,7 @@ impl StoreWrite {
             // Dropping the future aborts the upload. A slow upload must not overwrite a file that took over the key.
             () = key_lost => return Err(file_removed_error(&self.key)),
         };
+        // A failure leaves `completion` unsettled, because the store may still execute the request.
         let object = match finished {
             Ok(object) => object,
             Err(source) => return Err(fail_file(&self.writes, &self.file, &self.key, source).await),
@@ -627,6 +633,7 @@ impl StoreWrite {
         }
         let link: &MasterLink = self.writes.resolver.link();
         let written = object.fingerprint.as_ref();
+        // The report precedes the response, because the master refuses to commit a sealed draft without it.
         if report_with_retries(|| link.close_stream(self.file.container, written, self.written_bytes)).await? {
             completion.settle();
             if let Err(error) = self.commit_cached_block().await {

@@ -36,7 +36,8 @@ impl Core {
     pub(super) fn apply_committed(&mut self, now: Now) -> Result<(), String> {
         while !self.committed.is_empty() {
             let capacity = self.committed.len().min(APPLY_BATCH_CHANGES);
-            let (mut batch, mut tickets) = (Vec::with_capacity(capacity), Vec::with_capacity(capacity));
+            let mut batch = Vec::with_capacity(capacity);
+            let mut tickets = Vec::with_capacity(capacity);
             let mut last = LogIndex(0);
             let mut members = None;
             let mut changes = 0;
@@ -77,6 +78,7 @@ impl Core {
             self.shared.set_counters(self.namespace.counters());
             self.shared.set_applied(last);
             self.node.advance_applied(last);
+            // The responses follow the publication, so that a caller's next read sees its own change.
             for (((_, entry), ticket), applied) in batch.into_iter().zip(tickets).zip(applied) {
                 self.entry_applied(now, entry, ticket, applied);
             }

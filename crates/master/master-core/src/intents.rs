@@ -125,7 +125,8 @@ impl Core {
             return;
         }
         let attempt = Attempt(intent.attempt.0 + 1);
-        (run.stage, run.attempt) = (Stage::Beginning, attempt);
+        run.stage = Stage::Beginning;
+        run.attempt = attempt;
         self.queue_internal(now, Origin::BeginIntent(id), Op::BeginAttempt(BeginAttempt { intent: id, attempt }));
     }
 
@@ -231,7 +232,8 @@ impl Core {
     }
 
     fn task_for(&self, intent: &Intent) -> Result<UfsTask, TaskError> {
-        let (mount, is_upgraded) = (intent.mount, self.has_ufs_safety());
+        let mount = intent.mount;
+        let is_upgraded = self.has_ufs_safety();
         Ok(match intent.kind.clone() {
             IntentKind::DeleteFile { key, fingerprint, .. } if fingerprint.is_some() || !is_upgraded => {
                 UfsTask::DeleteFile { mount, key, fingerprint }

@@ -106,12 +106,15 @@ impl Handle {
         loop {
             // The leadership may change while the read waits for the disk, so each attempt checks it.
             let attempt = |view: &dyn Read| (is_confirmed || self.shared.leads()).then(|| read(view)).transpose();
+            // The lease must still hold after the read. Otherwise a new leader could have acknowledged a change that
+            // the read has missed.
             if let Some(result) = self.shared.read_yielding(attempt).await?
                 && (is_confirmed || self.shared.has_lease())
             {
                 return Ok(result);
             }
             self.call(self.deadline(), Event::Confirm).await?;
+            // The confirmation began after this call, so the next attempt needs no lease.
             is_confirmed = true;
         }
     }
@@ -219,6 +222,7 @@ impl Handle {
     /// Returns how long the caller of `request` waits, and the error that it receives after that.
     fn time_limit(&self, request: &Request) -> (Monotonic, Error) {
         let removes = |item: &BatchItem| matches!(item.op, BatchOp::Remove(_) | BatchOp::RemoveListed(_));
+        // The duration of these operations grows with the number of objects in the tree.
         let is_long = matches!(request.op, Op::Rename(_) | Op::Remove(_) | Op::RemoveListed(_))
             || matches!(&request.op, Op::Batch(batch) if batch.items.iter().any(removes));
         match is_long {

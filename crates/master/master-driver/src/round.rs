@@ -205,7 +205,8 @@ impl Driver {
     // shutdown, after which the same process may reopen the metastore at once.
 
     fn spawn_task(&self, id: TaskId, task: UfsTask) {
-        let (stores, queue) = (self.stores.clone(), self.handle.queue.clone());
+        let stores = self.stores.clone();
+        let queue = self.handle.queue.clone();
         self.runtime.spawn(async move {
             let result = stores.execute_while_leading(task).await;
             drop(stores);
@@ -214,7 +215,8 @@ impl Driver {
     }
 
     fn spawn_flush(&self) {
-        let (shared, queue) = (self.handle.shared.clone(), self.handle.queue.clone());
+        let shared = self.handle.shared.clone();
+        let queue = self.handle.queue.clone();
         self.runtime.spawn_blocking(move || {
             let message = match shared.state.store().flush() {
                 Ok(index) => Message::Event(Event::Flushed(index)),

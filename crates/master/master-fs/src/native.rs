@@ -120,7 +120,8 @@ impl FileSystem {
         op: BeginGeneration,
     ) -> Result<(Status, InodeId), Error> {
         let path = op.file.path.clone();
-        let (kind, op) = (MutationKind::of_draft(&op), Op::Native(entry(op)));
+        let kind = MutationKind::of_draft(&op);
+        let op = Op::Native(entry(op));
         // Each draft has an even step, and the commit has step 1.
         let step = |number| operation.map(|id| id.of_item(number));
         for attempt in 0..DRAFTS_PER_OPERATION_MAX {
@@ -128,6 +129,7 @@ impl FileSystem {
             if let Some(found) = self.handle.read(|read| find_draft(read, draft, &path)).await? {
                 return Ok(found);
             }
+            // The draft is gone. If it was committed, a new draft would write the file a second time.
             if self.has_run(step(1)).await? && !self.has_run(step(2 * attempt + 2)).await? {
                 return Err(Error::NotFound(format!("{path} was written, and has been removed since")));
             }
@@ -212,6 +214,7 @@ impl FileSystem {
         let caller = self.caller(principal);
         let status = self.handle.read(|read| meta::status(read, &caller, path)).await?;
         let status = status.ok().filter(|status| status.spot.inode.container == container);
+        // GooseFS has just written the object, so the next read needs no recheck.
         if let Some(stored) = status.as_ref().filter(|status| status.spot.inode.is_in_store()) {
             self.checks.record_check(stored.spot.inode.id, self.checks.now(self.shared()));
         }
@@ -247,7 +250,8 @@ impl FileSystem {
         op: SetAttribute,
         (modified, accessed): (Option<NewTime>, Option<NewTime>),
     ) -> Result<Status, Error> {
-        let (path, mut done) = (op.path.clone(), Done::Nothing);
+        let path = op.path.clone();
+        let mut done = Done::Nothing;
         let guard = self.prepare(principal, operation, &path).await;
         let prepared = || guard.as_ref().map_err(Error::clone);
         if op.mode.is_some() || op.owner.is_some() || op.group.is_some() {

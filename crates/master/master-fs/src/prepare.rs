@@ -191,7 +191,8 @@ impl FileSystem {
         resolved: &Resolved,
         demand: Demand,
     ) -> Result<(), Error> {
-        let (last, policy) = (resolved.last(), resolved.mount.effective_write_policy());
+        let last = resolved.last();
+        let policy = resolved.mount.effective_write_policy();
         let writes_through = policy.is_some_and(WriteType::is_through);
         let is_only_cached = !last.inode.is_in_store() && last.path != resolved.mount.path;
         let needs_no_lookup = is_only_cached && !writes_through && !kind.overwrites;

@@ -109,8 +109,10 @@ fn add_blocks(shared: &Shared, status: &Status, reader: Option<IpAddr>, info: &m
     let mut remaining = reported.as_slice();
     let addresses = shared.addresses.load();
     let now = LazyCell::new(|| shared.clock.monotonic());
+    // All blocks share one turn, and a file with single copies takes none.
     let turn = LazyCell::new(|| shared.locations.rotation.next_turn(status.spot.inode.container));
-    let (mut cached_bytes, mut length) = (0, 0);
+    let mut cached_bytes = 0;
+    let mut length = 0;
     for block in status.blocks() {
         // Both lists are in index order, and the blocks have no gaps.
         let index = block.id.index();

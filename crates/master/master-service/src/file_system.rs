@@ -91,8 +91,10 @@ impl FileSystemMasterClientService for Services {
         let options = request.options.unwrap_or_default();
         let path = path(request.path.as_deref())?;
         let fresh = freshness(options.load_metadata_type, options.common_options.as_ref())?;
+        // A grant's lifetime counts from before the lookup, so that a slow lookup cannot delay a revocation.
         let grant_time = (options.access_mode() == Bits::Read).then(|| self.grants.now_ms());
         let status = self.status(&principal, &path, fresh).await?;
+        // The metadata of a file that is in use must not expire.
         self.shared().access_tracker.record(status.spot.inode.container);
         let mut info = file_info_for(self.shared(), &status, reader);
         if let Some(began_ms) = grant_time {
@@ -126,7 +128,8 @@ impl FileSystemMasterClientService for Services {
         };
         let mut lookups = stream::iter(request.paths).map(lookup).buffered(CONCURRENT_STATUS_LOOKUPS);
         let mut batch = GetStatusBatchPResponse::default();
-        let (mut bytes, mut failures) = (0, Vec::new());
+        let mut bytes = 0;
+        let mut failures = Vec::new();
         while let Some((status, text)) = lookups.next().await {
             match status {
                 Ok(status) => {
@@ -281,9 +284,11 @@ impl FileSystemMasterClientService for Services {
         let principal = require_principal(&request)?;
         let request = request.into_inner();
         let options = request.options.unwrap_or_default();
-        let (from, to) = (path(request.path.as_deref())?, path(request.dst_path.as_deref())?);
+        let from = path(request.path.as_deref())?;
+        let to = path(request.dst_path.as_deref())?;
         let operation = operation(options.common_options.as_ref())?;
         let rename = self.rename_path(&principal, operation, Rename { path: from, to }, options.persist());
+        // A large rename outlasts the client's timeout. `InProgress` tells the client to repeat the call and wait.
         tokio::time::timeout(LONG_CALL, rename).await.unwrap_or(Err(Error::InProgress))?;
         Ok(Response::new(RenamePResponse {}))
     }
@@ -386,7 +391,8 @@ impl FileSystemMasterClientService for Services {
     }
 
     async fn start_sync(&self, request: Request<StartSyncPRequest>) -> RpcResult<StartSyncPResponse> {
-        let (principal, request) = (require_principal(&request)?, request.into_inner());
+        let principal = require_principal(&request)?;
+        let request = request.into_inner();
         let op = ActiveSyncOp::Start { path: path(request.path.as_deref())?, prefetch: false };
         self.active_sync
             .change_sync_point(&principal, operation(request.options.unwrap_or_default().common_options.as_ref())?, op)
@@ -395,7 +401,8 @@ impl FileSystemMasterClientService for Services {
     }
 
     async fn stop_sync(&self, request: Request<StopSyncPRequest>) -> RpcResult<StopSyncPResponse> {
-        let (principal, request) = (require_principal(&request)?, request.into_inner());
+        let principal = require_principal(&request)?;
+        let request = request.into_inner();
         let op = ActiveSyncOp::Stop { path: path(request.path.as_deref())? };
         self.active_sync
             .change_sync_point(&principal, operation(request.options.unwrap_or_default().common_options.as_ref())?, op)
@@ -421,7 +428,8 @@ impl FileSystemMasterClientService for Services {
         &self,
         request: Request<CheckConsistencyPRequest>,
     ) -> RpcResult<CheckConsistencyPResponse> {
-        let (principal, request) = (require_principal(&request)?, request.into_inner());
+        let principal = require_principal(&request)?;
+        let request = request.into_inner();
         Ok(Response::new(inconsistent_paths(self, &principal, path(request.path.as_deref())?).await?))
     }
 

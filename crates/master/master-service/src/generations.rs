@@ -35,7 +35,8 @@ type RpcResult<T> = Result<Response<T>, tonic::Status>;
 #[tonic::async_trait]
 impl Generations for Services {
     async fn begin_generation(&self, request: Request<BeginGenerationRequest>) -> RpcResult<BeginGenerationResponse> {
-        let (principal, request) = (require_principal(&request)?, request.into_inner());
+        let principal = require_principal(&request)?;
+        let request = request.into_inner();
         let operation = request.operation.map(convert::operation_id::from_admin);
         let begun = async {
             let creation = super::files::parse_creation(request.creation)?;
@@ -72,7 +73,8 @@ impl Generations for Services {
     }
 
     async fn commit_generation(&self, request: Request<CommitGenerationRequest>) -> RpcResult<EntryResponse> {
-        let (principal, request) = (require_principal(&request)?, request.into_inner());
+        let principal = require_principal(&request)?;
+        let request = request.into_inner();
         let operation = request.operation.map(convert::operation_id::from_admin);
         let committed = async {
             let session = parse_session(request.completion.as_ref())?;
@@ -94,7 +96,8 @@ impl Generations for Services {
         &self,
         request: Request<SettleGenerationRequest>,
     ) -> RpcResult<SettleGenerationResponse> {
-        let (principal, container) = (require_principal(&request)?, container(request.get_ref().file)?);
+        let principal = require_principal(&request)?;
+        let container = container(request.get_ref().file)?;
         Ok(Response::new(match self.settle_draft(&principal, container).await {
             Ok(committed) => SettleGenerationResponse { failure: None, committed },
             Err(error) => SettleGenerationResponse { failure: failure(error)?, committed: false },
@@ -105,8 +108,10 @@ impl Generations for Services {
         &self,
         request: Request<wire::BeginStoreUploadRequest>,
     ) -> RpcResult<wire::BeginStoreUploadResponse> {
-        let (principal, request) = (require_principal(&request)?, request.into_inner());
-        let (draft, directory) = (container(request.file)?, path(Some(&request.directory))?);
+        let principal = require_principal(&request)?;
+        let request = request.into_inner();
+        let draft = container(request.file)?;
+        let directory = path(Some(&request.directory))?;
         Ok(Response::new(match self.create_store_upload(&principal, draft, &directory, &request.tagging).await {
             Ok(begun) => wire::BeginStoreUploadResponse { failure: None, begun },
             Err(error) => wire::BeginStoreUploadResponse { failure: failure(error)?, begun: false },
@@ -114,7 +119,8 @@ impl Generations for Services {
     }
 
     async fn abort_store_upload(&self, request: Request<wire::AbortStoreUploadRequest>) -> RpcResult<DoneResponse> {
-        let (principal, directory) = (require_principal(&request)?, path(Some(&request.get_ref().directory))?);
+        let principal = require_principal(&request)?;
+        let directory = path(Some(&request.get_ref().directory))?;
         done_response(async { self.abort_in_store(&self.store_upload(&principal, &directory).await?).await }.await)
     }
 
@@ -122,9 +128,11 @@ impl Generations for Services {
         &self,
         request: Request<DiscardIncompleteRequest>,
     ) -> RpcResult<DiscardIncompleteResponse> {
-        let (principal, container) = (require_principal(&request)?, container(request.get_ref().file)?);
+        let principal = require_principal(&request)?;
+        let container = container(request.get_ref().file)?;
         if let Some(status) = self.handle.read(|read| meta::by_container(read, container)).await? {
-            let (inode, file) = (&status.spot.inode, container.file());
+            let inode = &status.spot.inode;
+            let file = container.file();
             // The error must not name the path: the caller has only an id, and may lack the permission to learn the
             // path.
             if self.caller(&principal).check_owner("content", inode, &status.spot.path).is_err() {

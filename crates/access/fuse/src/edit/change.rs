@@ -184,6 +184,8 @@ impl<H: Host> Editor<'_, H> {
         let offset = self.edit().data().end;
         if self.changes.stream.is_none() {
             let is_waiting = self.changes.stream_failed.is_some_and(|at| self.host.now() < at + STREAM_RETRY_DELAY);
+            // The data waits in the spool while there is little of it, or after a recent failure. If the spool cannot
+            // take it, only a stream can.
             if (is_waiting || !self.host.prefers_stream(self.edit().new_bytes())) && self.spool(offset, data).is_ok() {
                 return Ok(());
             }
@@ -202,6 +204,7 @@ impl<H: Host> Editor<'_, H> {
         if self.changes.stream.is_none() {
             return self.spool(offset, data);
         }
+        // Streamed data also goes to the spool, so that it can be sent again if a worker fails.
         if !self.edit().is_unspooled() && (self.gives_up_copy() || self.spool(offset, data).is_err()) {
             // A failure of the queued chunks must be noticed while the copy can still replace them.
             self.drain_stream().await?;

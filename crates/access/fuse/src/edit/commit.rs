@@ -27,6 +27,7 @@ impl<H: Host> Editor<'_, H> {
         let mut retries = Retries::new(timeout);
         while self.is_dirty() && self.host.link() != Link::Unlinked {
             let Err(failure) = self.step(&mut retries).await else { continue };
+            // Without a copy in the spool, the data cannot be sent again.
             if self.edit().is_unspooled() {
                 return Err(failure.errno);
             }
@@ -122,6 +123,7 @@ impl<H: Host> Editor<'_, H> {
         let draft = self.host.finish(stream, fence).await?;
         let end = self.length();
         let attempt = Attempt { draft: H::draft_id(&draft), origin: replaces.origin, from, end, at, is_merge };
+        // The attempt is recorded before the commit, so that even the next daemon can settle an unknown outcome.
         self.changes.edit.begin_attempt(attempt);
         self.save();
         let is_moved = self.edit().is_append() && !self.edit().is_based_on(replaces.id);

@@ -20,11 +20,10 @@ impl Vfs {
         (new_parent, new_name): (INodeNo, &OsStr),
         existing: Existing,
     ) -> Result<()> {
-        let (old_parent, new_parent) = (self.node(caller, old_parent).await?, self.node(caller, new_parent).await?);
-        let (from, to) = (
-            self.child_path(caller, &old_parent, old_name).await?,
-            self.child_path(caller, &new_parent, new_name).await?,
-        );
+        let old_parent = self.node(caller, old_parent).await?;
+        let new_parent = self.node(caller, new_parent).await?;
+        let from = self.child_path(caller, &old_parent, old_name).await?;
+        let to = self.child_path(caller, &new_parent, new_name).await?;
         self.check_locks_of(caller).await?;
         let files = self.files_for_change(caller);
         let source = match files.entry(&from).await.map_err(errno) {
@@ -49,7 +48,8 @@ impl Vfs {
             let is_moved = handle.node.inode == source.inode || handle.node.path().is_within(&from);
             Some(handle.node.inode) == target || (is_moved && handle.open.is_writable && handle.check().is_ok())
         });
-        let (mut locks, mut replaced) = (Vec::new(), Vec::new());
+        let mut locks = Vec::new();
+        let mut replaced = Vec::new();
         for handle in &affected {
             let mut content = handle.node.content.write().await;
             if Some(handle.node.inode) == target {
@@ -60,6 +60,7 @@ impl Vfs {
             {
                 Editor::of(self, handle, &mut content).commit().await?;
             }
+            // The lock is held until the end, because a draft that began meanwhile would stay at the old path.
             locks.push(content);
         }
 

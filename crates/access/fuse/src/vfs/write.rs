@@ -99,7 +99,8 @@ impl Vfs {
     pub async fn flush(self: Arc<Vfs>, caller: Caller, handle: FileHandle, lock_owner: u64) -> Result<()> {
         let handle = self.handles.get(handle)?;
         if handle.open.is_writable && handle.node.dirty().is_some() && handle.check().is_ok() {
-            let (process, mut content) = (self.processes.status(caller).process, handle.node.content.write().await);
+            let process = self.processes.status(caller).process;
+            let mut content = handle.node.content.write().await;
             // A shell's `>file` and `dd` close one descriptor before they write to its duplicate. A commit would put an
             // empty file into the store, which the data could only replace by writing through.
             let is_redirection = |edit: &Edit| edit.is_only_a_name() && is_standard_output(caller, &handle.node);

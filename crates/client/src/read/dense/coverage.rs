@@ -83,7 +83,8 @@ impl Coverage {
     pub fn reach(&self) -> [Range<u64>; 2] {
         let span = self.span.clone().unwrap_or_default();
         let margin = (span.end - span.start) / MARGIN_SHARE;
-        let (start, end) = (span.start.saturating_sub(margin), span.end + margin);
+        let start = span.start.saturating_sub(margin);
+        let end = span.end + margin;
         let position = self.position.clamp(start, end);
         [position..end, start..position]
     }

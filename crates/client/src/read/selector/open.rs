@@ -19,7 +19,8 @@ impl Selector<'_> {
     ///
     /// Errors: [`Error::NoWorker`] if no worker is live. The list is never empty.
     pub async fn all_candidates(&self, part: BlockRange) -> Result<VecDeque<WorkerStatus>> {
-        let (fs, shared) = (&self.file.fs, &self.file.fs.shared);
+        let fs = &self.file.fs;
+        let shared = &self.file.fs.shared;
         let live = shared.workers.live(&shared.master, "read", self.path()).await?;
         let block = self.file.locate(part).await;
         let block = fs.with_verified_locations(&block, &live).await;
@@ -87,11 +88,13 @@ impl Selector<'_> {
                 Err(_) => {
                     hedges.inspect(|hedges| hedges.spend());
                     match (fallback_delay, hedges) {
+                        // A hedge's delay is too short to show that the worker has failed.
                         (_, Some(_)) => health.record_busy(&worker),
                         (Some(_), None) => health.record_late(&worker),
                         (None, None) => health.avoid(&worker, &Status::unavailable("the worker hangs")),
                     }
-                    let (address, why) = (link::address(&worker.host, worker.port), "it does not respond".to_owned());
+                    let address = link::address(&worker.host, worker.port);
+                    let why = "it does not respond".to_owned();
                     error = Some(Error::Worker { verb: "read", subject: self.path().to_owned(), address, why });
                     if fallback_delay.is_none() {
                         timed_out.get_or_insert(worker);

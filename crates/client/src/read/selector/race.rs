@@ -59,6 +59,7 @@ impl Selector<'_> {
                     workers.record_late(&source.worker);
                 }
                 source.alternatives.retain(|other| other.worker != faster.worker);
+                // The slow worker has not failed, so it remains the last alternative.
                 source.alternatives.push_back(std::mem::replace(&mut source.worker, faster));
                 source.stream = stream;
                 Winner::Worker(Ok(Some(data)))
@@ -78,7 +79,8 @@ impl Selector<'_> {
     ///
     /// If the worker seems slow and the store's latency is unknown, both start at once, as a trial.
     async fn race_with_store(&self, stream: &mut ReadStream, worker: &WorkerStatus, part: BlockRange) -> Winner {
-        let (workers, fallbacks) = (&self.file.fs.shared.workers, &self.file.fs.shared.fallbacks);
+        let workers = &self.file.fs.shared.workers;
+        let fallbacks = &self.file.fs.shared.fallbacks;
         let in_time = |next| {
             if matches!(next, Ok(Some(_))) {
                 workers.record_success(worker);

@@ -55,7 +55,8 @@ impl LocalCopy {
         let changed = (file.ctime(), file.ctime_nsec());
         let verified = VerifiedCopy { block, device: file.dev(), inode: file.ino(), changed };
         if known != Some(verified) {
-            let (mut reader, mut offset) = (ShortCircuitRead::new(lease.clone()), 0);
+            let mut reader = ShortCircuitRead::new(lease.clone());
+            let mut offset = 0;
             while offset < length {
                 offset += length_of(&reader.read_uncounted(offset, length - offset).await?);
             }
@@ -79,7 +80,8 @@ impl AsFd for LocalCopy {
 async fn renew(mut lease: Arc<FdLease>, block: BlockId) {
     loop {
         sleep_until(lease.acquired + RENEW_AFTER).await;
-        let (connection, acquired) = (lease.connection.clone(), Instant::now());
+        let connection = lease.connection.clone();
+        let acquired = Instant::now();
         match connection.request(&[block]).await.and_then(|mut leases| leases.pop()?) {
             Some(leased) => lease = FdLease::new(connection, acquired, leased),
             None => sleep(RETRY_INTERVAL).await,

@@ -25,6 +25,7 @@ impl DataWriter {
     /// sent elsewhere.
     pub(super) fn send<'a>(&'a mut self, data: &'a [u8], is_last: bool) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
+            // One pass over the data serves both streams, every retry and the checksum of the file.
             let crcs = checksum::of_pieces(data);
             let is_whole_block = self.block.is_none() && (is_last || length_of(data) == self.status.block_bytes);
             let mut admission = if is_whole_block { Admission::AtCommit } else { Admission::BeforeData };
@@ -36,6 +37,7 @@ impl DataWriter {
                 self.block = None;
                 let can_upload_instead = self.sent_bytes == 0 && !self.status.ufs_path.is_empty();
                 if admission == Admission::AtCommit {
+                    // The second attempt waits for the worker's admission, which lets it move on to another worker.
                     admission = Admission::BeforeData;
                 } else if self.write_type == WriteType::AsyncThrough && can_upload_instead {
                     tracing::warn!(path = %self.status.path, %error, "no worker can cache the file; writing it to the under store");
@@ -111,7 +113,8 @@ impl DataWriter {
     /// the last block, whose location is sent when the file is published.
     pub(super) async fn commit_block(&mut self, is_last: bool) -> Result<()> {
         let Some(OpenBlock::Streamed(block)) = self.block.take() else { return Ok(()) };
-        let (id, replicas) = (block.id(), block.locations());
+        let id = block.id();
+        let replicas = block.locations();
         let location = block.finish(self.status.block_bytes).await?;
         self.remember_block(id, &location, replicas);
         if self.write_type == WriteType::AsyncThrough {

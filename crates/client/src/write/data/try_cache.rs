@@ -41,7 +41,8 @@ impl DataWriter {
     /// Records where a committed block can be read back.
     pub(super) fn remember_block(&mut self, block: BlockId, location: &FileLocation, locations: Vec<Location>) {
         if !self.uploads() {
-            let (offset, length) = (location.offset().cast_unsigned(), location.length().cast_unsigned());
+            let offset = location.offset().cast_unsigned();
+            let length = location.length().cast_unsigned();
             self.replay.committed.push(BlockStatus { block, offset, length, locations });
             self.replay.open_block.clear();
         }

@@ -233,7 +233,8 @@ pub(crate) async fn write(stream: &mut Stream, mut header: &[u8], mut data: &[u8
             return Err(io::ErrorKind::WriteZero.into());
         }
         let header_sent = sent.min(header.len());
-        (header, data) = (&header[header_sent..], &data[sent - header_sent..]);
+        header = &header[header_sent..];
+        data = &data[sent - header_sent..];
     }
     stream.flush().await
 }

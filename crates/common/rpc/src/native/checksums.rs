@@ -98,7 +98,8 @@ impl Checksums {
     /// Replaces the checksums of the bytes from `offset`, which must be a piece boundary. `new` must end at a piece
     /// boundary or at the end of `self`.
     pub fn replace(&mut self, offset: u64, new: &Checksums) {
-        let (first, step) = (to_usize(offset / self.step), self.step);
+        let first = to_usize(offset / self.step);
+        let step = self.step;
         let ends = (1..=new.bytes.div_ceil(step)).map(|part| (part * step).min(new.bytes));
         for (crc, end) in self.crcs[first..].iter_mut().zip(ends) {
             *crc = new.crc_ending_at(end);

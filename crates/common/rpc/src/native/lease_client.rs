@@ -182,7 +182,9 @@ impl LeaseClient {
     }
 
     async fn receive(&mut self) -> io::Result<usize> {
-        let (stream, read_buffer, files) = (&self.stream, &mut self.read_buffer, &mut self.files);
+        let stream = &self.stream;
+        let read_buffer = &mut self.read_buffer;
+        let files = &mut self.files;
         let try_receive = || {
             let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX_LEASES_PER_REQUEST))];
             let mut control = RecvAncillaryBuffer::new(&mut space);

@@ -158,7 +158,8 @@ pub(crate) async fn serve(service: Arc<NativeService>, core: Core, dispatcher: D
         };
         match accepted {
             Ok((stream, _)) => {
-                let (service, allows_leases) = (service.clone(), connections.len() < MAX_CONNECTIONS);
+                let service = service.clone();
+                let allows_leases = connections.len() < MAX_CONNECTIONS;
                 connections.spawn(serve_connection(stream, service, allows_leases, core.clone(), dispatcher.clone()));
             }
             Err(error) => {
@@ -181,7 +182,8 @@ async fn serve_connection(
     if timeout(core.config.opening_timeout, is_block_connection(&mut opened.stream, &mut input)).await.ok()?.ok()? {
         // At the connection limit, just close. The client then falls back to TCP, where it gets an explanation.
         if !dispatcher.is_full() {
-            let (socket, buffered) = (opened.stream.into_socket().into_std().ok()?, [PREFACE, &input].concat());
+            let socket = opened.stream.into_socket().into_std().ok()?;
+            let buffered = [PREFACE, &input].concat();
             dispatcher.dispatch(Accepted { socket, buffered, identity: opened.identity }).await;
         }
     } else if allows_leases {
@@ -294,7 +296,8 @@ impl LeaseSession {
         if reports_reads {
             leases.iter_mut().flatten().for_each(|lease| lease.hold.report(LeaseUse::default()));
         }
-        let (mut files, mut response) = (Vec::new(), LentBlocks::default());
+        let mut files = Vec::new();
+        let mut response = LentBlocks::default();
         for lease in leases {
             let Some(FdLease { file, sums: checksums, hold: holder }) =
                 lease.filter(|_| self.leases.len() < MAX_LEASES_PER_CONNECTION)

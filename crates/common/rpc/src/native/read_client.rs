@@ -173,7 +173,8 @@ impl BlockConnection {
     /// Marks the start of `count` reads or writes.
     pub(super) fn begin(&mut self, count: u32) {
         assert!(self.is_idle(), "the previous request must complete first");
-        (self.pending, self.has_ended) = (count, false);
+        self.pending = count;
+        self.has_ended = false;
         if u32::MAX - self.last_call_id < count {
             self.last_call_id = NO_CALL;
         }

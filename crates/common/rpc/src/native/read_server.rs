@@ -104,7 +104,8 @@ pub enum ReadPriority {
 /// Serves a block connection until the client disconnects or the server stops.
 pub(super) async fn serve(stream: Stream, input: BytesMut, service: Arc<NativeService>, caller: Caller, core: &Core) {
     let reader = FrameReader::new(input, MAX_REQUEST_BYTES);
-    let (out, queued_reads) = (BytesMut::new(), VecDeque::new());
+    let out = BytesMut::new();
+    let queued_reads = VecDeque::new();
     let mut session = BlockSession { stream, reader, queued_reads, out, service, caller };
     let stopping = async {
         core.stopping.begun().await;
@@ -199,6 +200,8 @@ impl BlockSession {
         let mut sent = 0;
         loop {
             let part = loop {
+                // The queued reads start now, so that their fetches overlap with this read. Watching the socket also
+                // reveals a disconnect, which ends the wait for a slow fetch.
                 self.start_queued_reads().await?;
                 tokio::select! {
                     biased;
@@ -209,6 +212,7 @@ impl BlockSession {
             let part = match part {
                 Some(Ok(part)) => part,
                 Some(Err(error)) => return Ok(self.send_fault(call, &error).await.map(|()| true)?),
+                // The client waits for a frame that is marked as the last, even if no data remains.
                 None => Part { data: Bytes::new().into(), crcs: Vec::new(), is_last: true, is_hit: false },
             };
             self.out.clear();

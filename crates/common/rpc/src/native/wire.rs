@@ -219,8 +219,11 @@ impl Header {
     pub(super) fn read(header: &[u8; HEADER_BYTES], limit: usize) -> Result<Header, FrameError> {
         let mut fields = &header[..];
         let bytes = usize::try_from(fields.get_u32_le()).unwrap_or(usize::MAX);
-        let (kind, zero, number, call, crc) =
-            (fields.get_u8(), fields.get_u8(), fields.get_u16_le(), fields.get_u32_le(), fields.get_u32_le());
+        let kind = fields.get_u8();
+        let zero = fields.get_u8();
+        let number = fields.get_u16_le();
+        let call = fields.get_u32_le();
+        let crc = fields.get_u32_le();
         let kind = Kind::from_byte(kind).filter(|_| zero == 0).ok_or(FrameError::Kind(kind))?;
         if bytes > limit {
             return Err(FrameError::TooLong { bytes, limit });

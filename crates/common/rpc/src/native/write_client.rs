@@ -34,7 +34,8 @@ impl BlockConnection {
     pub fn write(&mut self, request: &WriteBytes) {
         self.begin(1);
         self.last_call_id += 1;
-        (self.reader.reserve_bytes, self.reader.first_read_bytes) = (RESPONSE_BUFFER_BYTES, RESPONSE_BUFFER_BYTES);
+        self.reader.reserve_bytes = RESPONSE_BUFFER_BYTES;
+        self.reader.first_read_bytes = RESPONSE_BUFFER_BYTES;
         self.out.clear();
         put(&mut self.out, Kind::Write, 0, self.last_call_id, &request.encode_to_vec());
     }

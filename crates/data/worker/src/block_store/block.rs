@@ -226,11 +226,13 @@ impl Lease {
     /// Drops the block and fails as full if the data that cannot be evicted from its directory exceeds the
     /// high watermark, with no lower tier to take it: the block would be evicted as soon as it is released.
     pub fn protect(&self) -> Result<OpenGuard, WorkerError> {
-        let (block, mut state) = (self.id(), self.inner.state.lock());
+        let block = self.id();
+        let mut state = self.inner.state.lock();
         let Some(dir) = state.tiers.directory(self.block.dir).filter(|_| state.is_current(self.block.copy)) else {
             return Err(tier::AllocationError::Gone { block }.into());
         };
-        let (tier, evictable_bytes) = (dir.spec.tier, dir.evictable_bytes);
+        let tier = dir.spec.tier;
+        let evictable_bytes = dir.evictable_bytes;
         let is_lowest = !state.tiers.directories().any(|other| other.is_writable() && other.spec.tier > tier);
         if is_lowest && dir.used_bytes - evictable_bytes > dir.spec.watermarks.high.of(dir.usable_bytes()) {
             self.inner.remove_block(&mut state, block, RemovalCause::NoSpace);
@@ -351,7 +353,8 @@ impl Lease {
         let loaded = if immediate_bytes == buffer.bytes_mut().len() {
             verify(buffer.bytes_mut(), &expected).map(|()| (buffer.freeze(immediate_bytes), expected.crcs))
         } else {
-            let (inner, dir) = (Arc::clone(&self.inner), self.block.dir);
+            let inner = Arc::clone(&self.inner);
+            let dir = self.block.dir;
             let read = move || {
                 let skip = u64::try_from(immediate_bytes).unwrap_or(0);
                 match file.read_at(&mut buffer.bytes_mut()[immediate_bytes..], start + skip) {
@@ -425,7 +428,8 @@ impl Lease {
         // until it ends.
         let guard = OpenGuard::new(Arc::clone(&self.inner), self.block.copy);
         let reservation = SpaceReservation { inner: Arc::clone(&self.inner), copy: self.block.copy, bytes: new_bytes };
-        let (inner, open) = (Arc::clone(&self.inner), Arc::clone(&self.block));
+        let inner = Arc::clone(&self.inner);
+        let open = Arc::clone(&self.block);
         let fill = move || {
             let _guard = guard;
             evicted.remove();

@@ -75,7 +75,8 @@ impl Inner {
 
     /// Leases several blocks, opening them in concurrent batches per disk. A block that cannot be opened yields `None`.
     async fn leases(self: &Arc<Inner>, blocks: &[BlockId]) -> Vec<Option<Lease>> {
-        let (mut leases, mut closed) = (Vec::with_capacity(blocks.len()), BTreeMap::<_, Vec<_>>::new());
+        let mut leases = Vec::with_capacity(blocks.len());
+        let mut closed = BTreeMap::<_, Vec<_>>::new();
         for (index, block) in blocks.iter().enumerate() {
             leases.push(match self.lookup_to_read(*block) {
                 Lookup::Missing => None,
@@ -214,7 +215,8 @@ impl Inner {
         let namespace = self.metrics.spaces.index_of(origin.mount);
         let size = AllocationSize { first_bytes: 0, ..size };
         state.tiers.begin(block, placement.dir, namespace, Class::Evictable, Stage::Committed, size);
-        let (mount, origin) = (origin.mount, Some(origin.clone()));
+        let mount = origin.mount;
+        let origin = Some(origin.clone());
         let table =
             PieceTable { presence, checksums, mount, origin, class: Class::Evictable, is_extra: false, version: 0 };
         let open = Arc::new(Block::new(BlockCopy { block, serial }, placement.dir, None, table));

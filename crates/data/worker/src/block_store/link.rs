@@ -77,16 +77,19 @@ impl Inner {
         target: &LinkTarget<'_>,
         accesses: AccessHistory,
     ) -> Result<(), WorkerError> {
-        let (old, dir) = (source.block.copy, source.block.dir);
+        let old = source.block.copy;
+        let dir = source.block.dir;
         let new = BlockCopy { block: target.block, serial: self.next_serial() };
         let (sidecar, version) = {
             let table = source.block.table.lock();
             let origin = Some(target.origin.clone());
             (Sidecar { class: Class::Evictable, is_extra: false, origin, ..table.sidecar(new.block) }, table.version)
         };
-        let (inner, bytes) = (Arc::clone(self), sidecar.presence.resident_bytes());
+        let inner = Arc::clone(self);
+        let bytes = sidecar.presence.resident_bytes();
         let rename = move || {
-            let (directory, io) = (inner.dir(dir), inner.io.as_ref());
+            let directory = inner.dir(dir);
+            let io = inner.io.as_ref();
             write_atomically(io, &directory.meta(new), &sidecar.encode(), Durability::None)?;
             let path = directory.data(new);
             io.rename(&directory.data(old), &path).map_err(|error| WorkerError::disk("rename into place", &path, error))

@@ -100,7 +100,8 @@ impl BlockStream {
                 first_bytes: limit_bytes.min(first_bytes),
                 whole_bytes: limit_bytes,
             };
-            let (step, minimum) = (size(RESERVE_STEP_BYTES), size(PIECE_BYTES));
+            let step = size(RESERVE_STEP_BYTES);
+            let minimum = size(PIECE_BYTES);
             let (placement, size) = match state.tiers.place(block, step, class) {
                 Ok(placement) => (placement, step),
                 Err(error) if error.kind() == ErrorKind::Full => {
@@ -198,7 +199,9 @@ impl BlockStream {
         if length == 0 || self.is_ended {
             return Ok(None);
         }
-        let (inner, copy, dir) = (Arc::clone(&self.inner), self.copy, self.dir);
+        let inner = Arc::clone(&self.inner);
+        let copy = self.copy;
+        let dir = self.dir;
         let StreamSpec { mount, class, .. } = self.spec;
         let publish = move |writer: &mut WriterState| {
             let bug = || WorkerError::Bug(format!("{} has {} bytes", copy.block, writer.checksums.bytes()));
@@ -318,7 +321,8 @@ impl Inner {
     ) -> Result<(), WorkerError> {
         let durable = sidecar.class != Class::Evictable;
         let directory = self.dir(dir);
-        let (data, meta) = (directory.data(copy), directory.meta(copy));
+        let data = directory.data(copy);
+        let meta = directory.meta(copy);
         let temporary_data = temporary_path(&data);
         if durable {
             file.sync().map_err(|error| WorkerError::disk("sync", &temporary_data, error))?;

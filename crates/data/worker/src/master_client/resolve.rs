@@ -120,7 +120,8 @@ impl ResolvedFile {
             let base =
                 upload.base.map(|base| AppendBase { container: ContainerId(base.container), length: base.length });
             let uploaded = upload.uploaded.map(|object| parse(&object.fingerprint).map(|it| (it, object.length)));
-            let (headers, uploaded) = (upload.headers.into_iter().collect(), uploaded.transpose()?);
+            let headers = upload.headers.into_iter().collect();
+            let uploaded = uploaded.transpose()?;
             Ok::<_, WorkerError>(Box::new(DraftUpload { condition, headers, is_edit: upload.is_edit, base, uploaded }))
         });
         let write_type = WriteType::from_number(response.write_type)
@@ -213,9 +214,10 @@ impl Resolver {
     pub fn new(link: Arc<MasterLink>, clock: Arc<dyn Clock>, metrics: Arc<Metrics>) -> Resolver {
         let files = Sharded::new(|| Recent::new(CACHED_FILES / SHARDS));
         let permissions = Sharded::new(|| Recent::new(CACHED_PERMISSIONS / SHARDS));
-        let (batcher, successors) =
-            (ResolveBatcher::new(Arc::clone(&link)), Mutex::new(Recent::new(CACHED_SUCCESSORS)));
-        let (holders, group_hasher) = (Mutex::new(Recent::new(CACHED_HOLDERS)), RandomState::new());
+        let batcher = ResolveBatcher::new(Arc::clone(&link));
+        let successors = Mutex::new(Recent::new(CACHED_SUCCESSORS));
+        let holders = Mutex::new(Recent::new(CACHED_HOLDERS));
+        let group_hasher = RandomState::new();
         let groups = rpc::Groups::system(Arc::clone(&clock));
         let previews = Mutex::new(Recent::new(HELD_PREVIEWS));
         Resolver {
@@ -240,6 +242,7 @@ impl Resolver {
     pub async fn for_read(&self, caller: &Principal, container: ContainerId) -> Result<Arc<ResolvedFile>, WorkerError> {
         let permission = self.permission(caller, container)?;
         let expiry = self.permissions.lock(container.0).get(&permission);
+        // All users share the metadata, so it counts only for a caller who has been granted access before.
         let cached = self.files.lock(container.0).get(&container).filter(|_| expiry.is_some());
         if let (Some(expiry), Some(CachedFile { file, is_expired: false })) = (expiry, &cached)
             && self.clock.monotonic() < expiry
@@ -250,6 +253,7 @@ impl Resolver {
         let Some(cached) = cached else { return wait_for_master(READ_TIMEOUT, request).await };
         match timeout(RENEWAL_TIMEOUT, request()).await {
             Ok(Ok(file)) => Ok(file),
+            // The master has refused, so a later outage must not extend the old permission.
             Ok(Err(error)) if !is_unreachable(&error) => {
                 self.permissions.lock(container.0).remove(&permission);
                 Err(error)
@@ -337,7 +341,8 @@ impl Resolver {
 
     /// Resolves the multipart upload of the caller's staging directory. Waits up to [`WRITE_TIMEOUT`] for a master.
     pub async fn for_upload(&self, caller: &Principal, directory: &str) -> Result<ResolveUploadResponse, WorkerError> {
-        let (directory, user) = (directory.to_owned(), user_of(caller)?.to_owned());
+        let directory = directory.to_owned();
+        let user = user_of(caller)?.to_owned();
         let request = ResolveUploadRequest { directory, user, groups: groups_of(caller) };
         wait_for_master(WRITE_TIMEOUT, || self.link.resolve_upload(&request)).await
     }

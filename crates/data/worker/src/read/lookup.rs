@@ -14,6 +14,7 @@ impl BlockRead {
         if self.lease.is_none() && !self.disk.is_bypassed() {
             let store = &self.reads.store;
             let mut lease = store.lease_to_read(self.spec.block).await?;
+            // An assembly is about to provide this block, so a short wait saves a fetch.
             if !lease.as_ref().is_some_and(|lease| lease.is_whole())
                 && let Some(assembly) = store.assembly_of(self.spec.block).map(Box::pin)
             {
@@ -21,16 +22,19 @@ impl BlockRead {
                 lease = store.lease(self.spec.block).await?;
             }
             self.lease = lease.filter(|lease| self.matches_version(lease)).map(Arc::new);
+            // An append may have taken the block over under a new id.
             if self.lease.is_none() && matches!(self.source, Source::Cache) && self.follow_appends()? {
                 return Ok(None);
             }
         }
         if let Some(lease) = self.lease.clone().filter(|lease| lease.has(piece)) {
             if let Source::CatchingUp(subscription) = &self.source {
+                // A fetch stays close to its readers, so it must learn how far this one has come.
                 subscription.advance_to(piece)?;
             }
             return Ok(Some(lease));
         }
+        // Boxing keeps the future of a miss out of the future of every hit.
         Box::pin(self.handle_miss(piece)).await?;
         Ok(None)
     }
@@ -81,12 +85,14 @@ impl BlockRead {
         if should_cache && !self.has_matching_lease() {
             self.lease = self.lease_for_filling(&origin).await?;
         }
+        // The store's checksum covers the whole object, so another range's fetch may prove these bytes corrupt.
         if let Some(flag) = self.reads.fetcher.checks().watch(&self.file, self.spec.block, piece)
             && !self.used_copies.iter().any(|used| used.is_same(&flag))
         {
             self.used_copies.push(flag);
         }
         self.open_window().await?;
+        // The window comes first, because the fetcher does not know those of its fetches that bypass the cache.
         if let Some(subscription) = self.prefetch.window.as_ref().and_then(|window| window.subscribe(piece)) {
             return self.switch_to_fetch(subscription);
         }
@@ -168,6 +174,7 @@ impl BlockRead {
         if self.file.key.is_none() {
             return lease.length() >= self.block_length();
         }
+        // A partial block is completed from the object, so another origin would mix two versions in it.
         let has_same_origin = || self.file.origin().is_some_and(|origin| lease.is_compatible_with(&origin));
         lease.length() == self.block_length() && (lease.is_whole() || has_same_origin())
     }

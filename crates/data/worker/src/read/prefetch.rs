@@ -56,7 +56,8 @@ impl Reads {
 
     /// Moves a parked window past a block that its reader gets by short-circuit read.
     pub async fn skip_block(&self, file: &ResolvedFile, block: BlockId) {
-        let (windows, block_range) = (self.fetcher.windows(), file.range_of(block));
+        let windows = self.fetcher.windows();
+        let block_range = file.range_of(block);
         let Some(mut window) = windows.resume(file, block_range.start) else { return };
         window.advance(block_range.end);
         if window.is_active() {
@@ -123,7 +124,8 @@ impl BlockRead {
 
     /// Charges a speculative load to the prefetch budget, or resumes the window of the read that this one continues.
     pub(super) fn init_prefetch(&mut self) {
-        let (reads, spec) = (&self.reads, self.spec);
+        let reads = &self.reads;
+        let spec = self.spec;
         if spec.is_hinted {
             reads.store.prefetch_budget().charge_load(spec.block, self.end_offset);
         } else if spec.is_warming {
@@ -147,7 +149,9 @@ impl BlockRead {
         if !std::mem::take(&mut self.prefetch.is_unreported) {
             return;
         }
-        let (reads, file, spec) = (&self.reads, &self.file, &self.spec);
+        let reads = &self.reads;
+        let file = &self.file;
+        let spec = &self.spec;
         if !spec.positioned || spec.no_cache || !file.cacheable || file.key.is_none() {
             return;
         }
@@ -186,7 +190,9 @@ impl BlockRead {
 
     /// Opens a window at a cache miss, unless the read is better served by a single request.
     pub(super) async fn open_window(&mut self) -> Result<(), WorkerError> {
-        let (reads, file, spec) = (&self.reads, &self.file, &self.spec);
+        let reads = &self.reads;
+        let file = &self.file;
+        let spec = &self.spec;
         // Without a version, separate requests could return bytes of different objects.
         let Some(version) = &file.fingerprint else { return Ok(()) };
         let is_small = file.length <= RANGE_BYTES.min(file.block_bytes);
@@ -235,7 +241,9 @@ impl BlockRead {
     pub(super) async fn fill_window(&mut self) {
         let may_cache = self.may_cache();
         let Some(window) = &mut self.prefetch.window else { return };
-        let (reads, file, spec) = (&self.reads, &self.file, self.spec);
+        let reads = &self.reads;
+        let file = &self.file;
+        let spec = self.spec;
         let request_end = self.block_range.start + self.end_offset;
         // Official clients request the first part of a range like a stream, so a short rest of a block proves nothing.
         let is_stream = !spec.positioned && request_end == self.block_range.end && spec.offset <= self.end_offset / 2;
@@ -273,7 +281,8 @@ impl BlockRead {
     /// Credits the prefetch budget with the bytes that the client consumed. If the client left early, charges the
     /// budget for the pieces that were fetched but not consumed.
     pub(super) fn settle_prefetch_budget(&mut self) {
-        let (block, budget) = (self.spec.block, self.reads.store.prefetch_budget());
+        let block = self.spec.block;
+        let budget = self.reads.store.prefetch_budget();
         let consumed_end = self.consumed_end();
         if !self.spec.is_hinted && !self.spec.is_warming && self.has_returned_bytes() {
             budget.record_read(block, &(self.spec.offset..consumed_end));

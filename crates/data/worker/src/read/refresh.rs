@@ -40,9 +40,12 @@ impl BlockRead {
     pub(super) fn follow_appends(&mut self) -> Result<bool, WorkerError> {
         let Some(successor) = self.reads.resolver.successor_of(&self.file) else { return Ok(false) };
         let Some(block) = successor.container.block(self.spec.block.index()) else { return Ok(false) };
-        (self.spec.block, self.spec.length) = (block, Some(self.end_offset - self.spec.offset));
+        self.spec.block = block;
+        self.spec.length = Some(self.end_offset - self.spec.offset);
         self.file = Arc::new(ResolvedFile { cacheable: self.file.cacheable, ..ResolvedFile::clone(&successor) });
-        (self.lease, self.source, self.missed_at) = (None, Source::Cache, None);
+        self.lease = None;
+        self.source = Source::Cache;
+        self.missed_at = None;
         self.refreshes.for_changed_object = false;
         self.compute_range().map(|()| true)
     }

@@ -86,13 +86,17 @@ async fn next_relayed(mut relay: Box<Relay>) -> Result<Option<(Part, ReadState)>
 fn spec_of(request: &ReadBlock) -> Result<ReadSpec, WorkerError> {
     let ReadBlock { block, offset, length, positioned, passes, checked, from_worker, .. } = *request;
     let block = block_of(Some(i64::try_from(block).unwrap_or(-1)))?;
-    let (length, no_cache, unchecked) = (Some(length), passes, !checked);
+    let length = Some(length);
+    let no_cache = passes;
+    let unchecked = !checked;
     Ok(ReadSpec { offset, length, positioned, no_cache, unchecked, is_for_peer: from_worker, ..ReadSpec::whole(block) })
 }
 
 /// Opens the sink for one write.
 pub fn write(service: &Service, request: WriteBytes, caller: &Principal) -> WriteSinkFuture {
-    let (writes, tasks, caller) = (Arc::clone(&service.writes), service.tasks.clone(), caller.clone());
+    let writes = Arc::clone(&service.writes);
+    let tasks = service.tasks.clone();
+    let caller = caller.clone();
     let cross_zone = service.cross_zone.meter(&request.zone);
     async move {
         let opened = async {

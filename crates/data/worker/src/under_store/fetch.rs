@@ -158,7 +158,10 @@ impl Fetcher {
     /// Subscribes to the fetch that covers the request's first piece, or starts one. Never waits.
     pub fn attach(&self, request: FetchRequest) -> Result<Attached, WorkerError> {
         let key = parse_key(&request.origin.key)?;
-        let (block, piece, origin) = (request.block, request.first_piece, &request.origin);
+        let block = request.block;
+        let piece = request.first_piece;
+        let origin = &request.origin;
+        // The table stays locked until a new fetch is in it, so that concurrent misses send one request.
         let table = self.inner.running.lock();
         let running = table.of_block(block);
         if let Some(lease) = &request.lease {
@@ -234,11 +237,13 @@ impl Fetcher {
         piece: u32,
     ) -> Subscription {
         let fetch = Arc::new(fetch);
+        // A fetch without readers is cancelled, so the first reader subscribes before the task starts.
         let subscription = fetch.subscribe(piece);
         if plan.lease.is_some() {
             table.insert(plan.block, Arc::clone(&fetch));
         }
         drop(table);
+        // The download has its own task, because it must outlive this reader if others have joined.
         self.inner.tasks.spawn_on(shared::run(Arc::clone(&self.inner), fetch, plan), &self.inner.runtime);
         subscription
     }

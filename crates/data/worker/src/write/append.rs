@@ -34,7 +34,8 @@ impl StoreWrite {
             }
             Err(source) => return Err(WorkerError::StoreWrite { key, source }),
         }
-        (self.written_bytes, self.copied_bytes) = (base.length, base.length);
+        self.written_bytes = base.length;
+        self.copied_bytes = base.length;
         match last_block {
             Ok(block) => self.cached_block = block,
             Err(error) => self.stop_caching(&error),
@@ -51,7 +52,8 @@ async fn continue_last_block(
     draft: &Arc<ResolvedFile>,
     base: AppendBase,
 ) -> Result<Option<BlockWrite>, WorkerError> {
-    let (index, length) = (base.length / draft.block_bytes, base.length % draft.block_bytes);
+    let index = base.length / draft.block_bytes;
+    let length = base.length % draft.block_bytes;
     let Some((source, target)) = base.container.block(index).zip(draft.container.block(index)) else { return Ok(None) };
     let Some(lease) = writes.store.lease(source).await?.filter(|it| it.is_whole() && it.length() == length) else {
         return Ok(None);

@@ -41,7 +41,8 @@ impl CompletingStreams {
 
     /// Returns every upload that may still complete, or `None` if this process started too recently to know.
     pub fn list(&self) -> Option<Vec<CompletingUpload>> {
-        let (now, mut state) = (self.clock.monotonic(), self.state.lock());
+        let now = self.clock.monotonic();
+        let mut state = self.state.lock();
         state.expire(now);
         (now >= self.unknown_until).then(|| state.uploads.values().map(|(upload, _)| upload.clone()).collect())
     }
@@ -68,7 +69,8 @@ impl Completion {
 
 impl Drop for Completion {
     fn drop(&mut self) {
-        let (now, mut state) = (self.streams.clock.monotonic(), self.streams.state.lock());
+        let now = self.streams.clock.monotonic();
+        let mut state = self.streams.state.lock();
         if let Some((_, ended)) = state.uploads.get_mut(&self.id) {
             *ended = Some(now);
             state.expire(now);

@@ -76,6 +76,7 @@ impl WorkerService {
     /// Finds a draft whose key is reserved and whose upload is not fenced.
     async fn sealed_draft(&self, request: &ResolveRequest) -> Result<FileStatus, Error> {
         let status = self.resolve_status(request).await?;
+        // The leader begins a new attempt when it takes the draft over. The upload must not complete after that.
         if let Some((id, _)) = status.spot.inode.extension().draft.as_ref().and_then(|draft| draft.sealed.as_ref())
             && let Some(intent) = self.handle.read(|read| read.get(Family::Intents, &meta::intent_key(*id))).await?
             && Intent::decode(&intent)?.attempt == Attempt(0)
@@ -190,7 +191,8 @@ impl WorkerService {
             .map_err(Error::from)?;
         let shared = &self.handle.shared;
         let may_stream = meta::may_stream(file.write_type, shared.counters().map_or(0, |counters| counters.rules));
-        let (extension, draft) = (resolved.inode.extension(), resolved.inode.extension().draft.as_deref());
+        let extension = resolved.inode.extension();
+        let draft = resolved.inode.extension().draft.as_deref();
         shared.access_tracker.record(resolved.inode.container);
         if extension.retired.is_some() {
             shared.streams.lock().record_report(resolved.inode.container, shared.clock.monotonic());
@@ -292,7 +294,8 @@ impl WorkerService {
 /// Returns the metadata that a worker needs for a file. The caller must check permissions.
 pub(crate) fn describe(shared: &Shared, status: &FileStatus, file: &File, access: Access) -> ResolveResponse {
     let resolved = &status.spot;
-    let (extension, draft) = (resolved.inode.extension(), resolved.inode.extension().draft.as_deref());
+    let extension = resolved.inode.extension();
+    let draft = resolved.inode.extension().draft.as_deref();
     let may_be_stored = match file.complete {
         true => meta::reaches_store(file.write_type),
         false => meta::may_stream(file.write_type, shared.feature_level()),

@@ -84,7 +84,8 @@ async fn send(
         if relay.remaining.is_empty() {
             return Ok(());
         }
-        (spec.offset, spec.length) = (relay.remaining.start, Some(relay.remaining.end - relay.remaining.start));
+        spec.offset = relay.remaining.start;
+        spec.length = Some(relay.remaining.end - relay.remaining.start);
     }
     let mut read = BlockRead::open(Arc::clone(&service.reads), caller, spec).await?;
     while !read.is_finished() {

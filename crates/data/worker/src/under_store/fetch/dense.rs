@@ -13,7 +13,9 @@ impl Fetcher {
     /// Caches those of `pieces` that are neither cached nor being fetched. Returns false if the prefetch budget or the
     /// cache is exhausted, or if a fetch fails. Dropping the future cancels the fetch.
     pub async fn prefetch_dense(&self, file: &ResolvedFile, block: BlockId, mut pieces: Range<u32>) -> bool {
-        let (store, windows, block_range) = (&self.inner.store, self.windows(), file.range_of(block));
+        let store = &self.inner.store;
+        let windows = self.windows();
+        let block_range = file.range_of(block);
         let length = block_range.end - block_range.start;
         if store.resident_bytes(block) == Some(length) {
             return true;
@@ -30,7 +32,8 @@ impl Fetcher {
         }
         let Ok(lease) = store.lease_to_fill(block, length, &origin).await.map(Arc::new) else { return false };
         while !pieces.is_empty() {
-            let (reservation, is_load) = (windows.reserve().await, true);
+            let reservation = windows.reserve().await;
+            let is_load = true;
             let started = self.prefetch_range(file, block, pieces.clone(), Some(lease.clone()), is_load, reservation);
             let Some((mut fetched, subscription)) = started else { break };
             store.prefetch_budget().charge_dense(block, length, fetched.clone());

@@ -185,7 +185,8 @@ impl Pattern {
         let bytes = read.end - read.start;
         let reach = LATE_BYTES.max(4 * bytes);
         let near = || self.recent.iter().filter(|other| other.start.abs_diff(read.start) < reach);
-        let (first, last) = (near().min_by_key(|other| other.start)?, near().max_by_key(|other| other.end)?);
+        let first = near().min_by_key(|other| other.start)?;
+        let last = near().max_by_key(|other| other.end)?;
         let last = if last.end > read.end { last } else { read };
         let covered: u64 = near().map(|other| other.end - other.start).sum();
         let is_dense = near().count() >= 2 && first.start < read.start && covered * 3 > (last.start - first.start) * 2;

@@ -249,15 +249,18 @@ impl Window {
     /// Blocks for which `should_cache` is false are held in memory until they are read. With `is_load`,
     /// fetches wait for a slow disk instead of bypassing the cache.
     pub async fn fill(&mut self, fetcher: &Fetcher, limit: u64, is_load: bool, should_cache: impl Fn(BlockId) -> bool) {
-        let (windows, block_bytes) = (fetcher.windows(), self.file.block_bytes);
+        let windows = fetcher.windows();
+        let block_bytes = self.file.block_bytes;
         self.skip_to(self.position);
         let end = limit.min(self.file.length).min(self.position.saturating_add(self.earned_bytes()));
         let width = windows.parallelism.unwrap_or_else(|| self.adapt_width(end));
         let horizon = end.min(self.position.saturating_add(RANGE_BYTES.saturating_mul(width as u64)));
         while self.frontier < horizon && self.range_count() < width {
             let Some(block) = self.file.container.block(self.frontier / block_bytes) else { return };
-            let (Some(origin), block_range) = (self.file.origin(), self.file.range_of(block)) else { return };
-            let (start, length) = (self.frontier - block_range.start, block_range.end - block_range.start);
+            let Some(origin) = self.file.origin() else { return };
+            let block_range = self.file.range_of(block);
+            let start = self.frontier - block_range.start;
+            let length = block_range.end - block_range.start;
             if self.store.resident_bytes(block) == Some(length) {
                 self.frontier = block_range.end;
                 continue;
@@ -328,7 +331,8 @@ impl Drop for Window {
     /// Charges the unread data to the prefetch budget.
     fn drop(&mut self) {
         while let Some(range) = self.ranges.pop_front() {
-            let (block_range, unread) = (self.file.range_of(range.block), self.unread_pieces(&range));
+            let block_range = self.file.range_of(range.block);
+            let unread = self.unread_pieces(&range);
             range.subscription.abandon(
                 self.store.prefetch_budget(),
                 range.block,

@@ -135,6 +135,7 @@ async fn download(inner: &Inner, fetch: &SharedFetch, plan: &FetchPlan) -> Resul
         WorkerError::Store { block: plan.block, source }
     };
     let mut cache_writer = CacheWriter::new(fetch, plan);
+    // The chunks start small and double, so that the first bytes reach the reader early.
     let mut chunk_pieces = 1;
     let mut allowed_bytes = 0;
     loop {
@@ -179,12 +180,14 @@ async fn download(inner: &Inner, fetch: &SharedFetch, plan: &FetchPlan) -> Resul
         if let Some(check) = &mut body.check {
             check.record(&data, to_error)?;
         }
+        // The readers get the chunk before the cache does, so that they do not wait for its write.
         let cache_mode = fetch.push_chunk(pending.start, data.clone());
         let is_being_cached = cache_mode == CacheMode::Fill && cache_writer.start_write(pending.start, data).await;
         if !is_being_cached {
             inner.metrics.passed_bytes.inc_by(chunk_bytes);
         }
     }
+    // Dropping the writer would abort the writes that are still running.
     while cache_writer.collect_next().await.is_some() {}
     // Chunks that were not cached stay in memory until their readers have them.
     let is_drained = |state: &mut State| {
@@ -216,6 +219,7 @@ async fn request(
     range: Range<u64>,
 ) -> Result<ReadStream, WorkerError> {
     let started = Instant::now();
+    // The condition keeps the bytes of a newer object out of this generation's blocks.
     let version = plan.origin.fingerprint.as_ref();
     let response = store.read_with_priority(&plan.key, range, version, fetch.priority.clone()).await;
     inner.metrics.fetch_seconds.record(started.elapsed());
@@ -247,6 +251,7 @@ async fn handle_store_error(inner: &Inner, plan: &FetchPlan, error: UfsError) ->
     inner.metrics.changed_objects.inc();
     let container = plan.block.container();
     inner.resolver.forget(container);
+    // The readers fail only after the report, so that their clients then find the new generation at the master.
     if let Err(error) = inner.resolver.link().report_changed(container, plan.origin.fingerprint.as_ref()).await {
         tracing::warn!(%container, error = %error.sentence(), "cannot report a changed object to the master");
     }
