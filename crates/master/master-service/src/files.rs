@@ -345,7 +345,8 @@ impl Files {
     }
 
     async fn rename(&self, principal: &Principal, request: RenameEntryRequest) -> Result<(), Error> {
-        let (operation, to) = (request.operation.map(from_admin), path(Some(&request.to))?);
+        let operation = request.operation.map(from_admin);
+        let to = path(Some(&request.to))?;
         let op = Rename { path: path(Some(&request.path))?, to: to.clone() };
         if !request.replace {
             return self.fs.rename_path(principal, operation, op, request.persist).await;
