@@ -67,7 +67,12 @@ TRANSCRIPTS = {
         for command in ["validateEnv", "validateEnv local", "validateEnv master", "validateEnv worker"]
     },
     "collectInfo": [("collectInfo {tmp}/info", 0), ("!cat {tmp}/info/ns-ls.txt", "^{ns} "), ("collectInfo {store}", 1)],
-    "docs": [("docs settings", "`goosefs.master.rpc.port`")],
+    "docs": [
+        ("docs settings", "`goosefs.master.rpc.port`"),
+        ("docs man {tmp}/man1", 0),
+        ("!cat {tmp}/man1/goosefs-fs-ls.1", r"^\.TH goosefs-fs-ls 1 "),
+        ("docs man {store}/f", 1),
+    ],
     "completions": [("completions no-such-shell", 2)],
     **{
         f"completions {shell}": [(f"completions {shell}", "copyFromLocal")]

@@ -1,29 +1,57 @@
-//! `goosefs docs`: generates the CLI and settings references.
+//! `goosefs docs`: generates the CLI and settings references, and the man pages.
 
 use super::{Cli, CommandResult};
 use crate::settings;
-use clap::{CommandFactory, ValueEnum};
+use anyhow::Context;
+use clap::{CommandFactory, Subcommand};
 use std::fmt::Write;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// Which document
+    #[command(subcommand)]
     document: Document,
 }
 
-#[derive(Clone, Copy, ValueEnum, Debug)]
+#[derive(Subcommand, Debug)]
 enum Document {
+    /// Print the reference of the settings
     Settings,
+    /// Print the reference of the commands
     Cli,
+    /// Write a man page for each command
+    Man {
+        /// The directory for the pages, which is created if necessary
+        #[arg(value_name = "DIR")]
+        directory: PathBuf,
+    },
 }
 
 pub fn run(args: &Args) -> CommandResult {
-    match args.document {
+    match &args.document {
         Document::Settings => print!("{}", settings::markdown()),
         Document::Cli => print!("{}", cli_reference()),
+        Document::Man { directory } => {
+            let mut root = Cli::command().disable_help_subcommand(true);
+            // This gives each subcommand the name of its page, such as `goosefs-fs-ls`.
+            root.build();
+            std::fs::create_dir_all(directory)
+                .and_then(|()| write_man_pages(&root, directory))
+                .with_context(|| format!("cannot write the man pages to {}", directory.display()))?;
+        }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Writes the man pages of `command` and of each visible command below it.
+fn write_man_pages(command: &clap::Command, directory: &Path) -> std::io::Result<()> {
+    let source = concat!("GooseFS ", env!("CARGO_PKG_VERSION"));
+    clap_mangen::Man::new(command.clone()).source(source).manual("GooseFS Manual").generate_to(directory)?;
+    for sub in command.get_subcommands().filter(|sub| !sub.is_hide_set()) {
+        write_man_pages(sub, directory)?;
+    }
+    Ok(())
 }
 
 /// Returns the full text of `docs/reference/cli.md`.
