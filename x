@@ -10,6 +10,7 @@ usage: ./x COMMAND [ARGUMENT...]
   demo     build GooseFS and show a cold and a warm read; `./x demo --help` lists the flags
   test     run the lints and the tests; `./x test FILTER` runs only matching tests
            `--quick` runs the core tests and real clients without Java, and `--skip-quick` runs the others
+           `--only rust` and `--only python` run the tests in one language, without the lints
            `--shard NAME` runs one part of the heavy tests, `--list-shards` names them, and `--full` runs everything
   prepare  install or build one prerequisite of the tests, and print its path; `./x prepare` lists them
   nightly  run the full suite with many random rounds, the simulator and the fuzzers (takes hours)
@@ -18,9 +19,11 @@ usage: ./x COMMAND [ARGUMENT...]
   wheel    build the Python package, and print the path of its wheel
   package  build a tarball, a .deb, the wheels and the Helm chart's archive, and print their paths
   image    build the container image as an OCI archive, and print its path
+  notices  print THIRD-PARTY-NOTICES for the program of one crate: `./x notices goosefs`, `hadoop` or `python`
+  deny     run cargo-deny: `./x deny check licenses`, or `./x deny check advisories`, which downloads the RustSec database
   docs     build the manual as a searchable site, and print the path of its first page
            `--serve` then serves it on 127.0.0.1:8000, which its search needs; `--port N` and `--out DIR` change the defaults
-  lint     run rustfmt, clippy, Checkstyle, ShellCheck, ruff, mypy and tidy, and check the shards and the shipped features
+  lint     run rustfmt, clippy, rustdoc, Checkstyle, ShellCheck, ruff, mypy and tidy, and check the shards and the shipped features
   cargo    run cargo with the same RocksDB and target directory as `./x test`
   clean    delete all build output and cached tools
   help     show this help
@@ -51,7 +54,8 @@ has_libclang() {
   return 1
 }
 
-# Prints the missing Debian packages for $1: build, chromium, fio, fuse, image, java, package, s3fs, shellcheck, test or wheel.
+# Prints the missing Debian packages for $1: build, chromium, fio, fuse, image, java, notices, package, s3fs, shellcheck,
+# test or wheel.
 missing_packages() {
   command -v g++ >/dev/null || echo g++
   command -v make >/dev/null || echo make
@@ -71,6 +75,7 @@ missing_packages() {
     command -v javac >/dev/null || echo default-jdk-headless
     command -v mvn >/dev/null || echo maven
   fi
+  [ "$1" != notices ] || command -v python3 >/dev/null || echo python3
   case $1 in package | test | wheel) python3 -c 'import ensurepip, venv' 2>/dev/null || echo python3-venv ;; esac
   if [ "$1" = test ]; then
     command -v curl >/dev/null || echo curl
@@ -107,6 +112,9 @@ install_packages() {
   fi
 }
 
+# The version that the project is tested with. A machine keeps its own Rust if that is at least `wanted_rust`.
+tested_rust=1.95.0
+
 wanted_rust() { sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml; }
 
 # Succeeds if cargo, clippy and rustfmt are installed and Rust is at least the workspace's rust-version.
@@ -121,15 +129,17 @@ has_rust() {
 install_rust() {
   has_rust && return 0
   if command -v rustup >/dev/null; then
-    say "updating Rust to $(wanted_rust) or later with rustup"
-    rustup toolchain install stable --profile minimal --component clippy,rustfmt </dev/null >&2 ||
-      die "rustup could not install the stable toolchain; Rust $(wanted_rust) or later is needed, with clippy and rustfmt"
-    has_rust || export RUSTUP_TOOLCHAIN=stable
+    if ! (RUSTUP_TOOLCHAIN=$tested_rust has_rust); then
+      say "installing Rust $tested_rust with rustup"
+      rustup toolchain install $tested_rust --no-self-update --profile minimal --component clippy,rustfmt </dev/null >&2 ||
+        die "rustup could not install Rust $tested_rust; Rust $(wanted_rust) or later is needed, with clippy and rustfmt"
+    fi
+    has_rust || export RUSTUP_TOOLCHAIN=$tested_rust
   else
-    say "installing Rust with rustup's installer"
+    say "installing Rust $tested_rust with rustup's installer"
     installer=$(mktemp)
     if ! { curl --proto '=https' --tlsv1.2 -sSf https://sh.rustup.rs -o "$installer" &&
-      sh "$installer" -y --profile minimal --component clippy,rustfmt --default-toolchain stable; } </dev/null >&2; then
+      sh "$installer" -y --profile minimal --component clippy,rustfmt --default-toolchain $tested_rust; } </dev/null >&2; then
       die "rustup's installer failed; install Rust $(wanted_rust) or later with clippy and rustfmt"
     fi
     rm -f "$installer"
@@ -258,23 +268,32 @@ prepare_rocksdb() {
 
 # --- Python: the official clients, moto, boto3 ------------------------------------------------------------------------
 
+# Installs the virtual environment $1 on first use, and prints its path. Further arguments are for `pip install`.
+python_environment() (
+  venv=$cache/$1
+  shift
+  if [ ! -f "$venv/complete" ]; then
+    python3 -c 'import ensurepip, venv' 2>/dev/null || die "Python 3 with venv is needed; on Debian, install python3-venv"
+    mkdir -p "$cache"
+    exec 9>"$venv.lock"
+    flock 9
+  fi
+  # Another process may have installed it while this one waited for the lock.
+  if [ ! -f "$venv/complete" ]; then
+    say "installing Python packages into $venv"
+    python3 -m venv --clear "$venv" >&2 || exit
+    "$venv/bin/python" -m pip install --quiet --disable-pip-version-check --no-input "$@" </dev/null >&2 ||
+      die "pip install $* failed; see the error above"
+    touch "$venv/complete"
+  fi
+  printf '%s\n' "$venv"
+)
+
 prepare_python() {
   pins=tests/python/requirements.txt
   [ -f "$pins" ] || return 0
   python=$(python3 -c 'import sys; print("%d.%d" % sys.version_info[:2])')
-  venv=$cache/python-$python-$(cksum <"$pins" | cut -d' ' -f1)
-  if [ ! -f "$venv/complete" ]; then
-    (
-      flock 9
-      if [ ! -f "$venv/complete" ]; then
-        say "installing the Python test packages into $venv"
-        rm -rf "$venv"
-        python3 -m venv "$venv" && "$venv/bin/python" -m pip install --quiet --disable-pip-version-check --no-input \
-          -r "$pins" </dev/null >&2 || die "could not install the packages in $pins; see the error above"
-        touch "$venv/complete"
-      fi
-    ) 9>"$cache/python.lock" || exit 1
-  fi
+  venv=$(python_environment "python-$python-$(cksum <"$pins" | cut -d' ' -f1)" -r "$pins")
   export GOOSEFS_PYTHON="$venv/bin/python"
 }
 
@@ -304,20 +323,27 @@ conda_program() (
   if prefix=$(conda_prefix "$2" "$3"); then printf '%s\n' "$prefix/bin/$1"; else command -v "$1"; fi
 )
 
-prepare_nextest() {
-  version=0.9.132
-  if ! nextest=$(conda_program cargo-nextest cargo-nextest $version); then
-    root=$cache/cargo-nextest-$version-source
-    nextest=$root/bin/cargo-nextest
-    if [ ! -x "$nextest" ]; then
-      say "building cargo-nextest $version once, into $root (takes several minutes; with micromamba on PATH it is downloaded)"
-      cargo install --quiet --locked --debug --root "$root" --target-dir "$root/target" "cargo-nextest@$version" </dev/null ||
-        die "cargo install cargo-nextest@$version failed; put cargo-nextest or micromamba on PATH"
-      rm -rf "$root/target"
-    fi
+# Prints the path of version $2 of the program $1. Builds it from its crate if conda-forge and PATH cannot provide it.
+cargo_tool() (
+  conda_program "$1" "$1" "$2" && exit
+  root=$cache/$1-$2-source
+  exec 9>"$root.lock"
+  flock 9
+  if [ ! -x "$root/bin/$1" ]; then
+    say "building $1 $2 once, into $root (takes several minutes; with micromamba on PATH it is downloaded)"
+    cargo install --quiet --locked --debug --root "$root" --target-dir "$root/target" "$1@$2" </dev/null ||
+      die "cargo install $1@$2 failed; put $1 or micromamba on PATH"
+    rm -rf "$root/target"
   fi
-  export GOOSEFS_TEST_NEXTEST="$nextest"
+  printf '%s\n' "$root/bin/$1"
+)
+
+prepare_nextest() {
+  GOOSEFS_TEST_NEXTEST=$(cargo_tool cargo-nextest 0.9.132)
+  export GOOSEFS_TEST_NEXTEST
 }
+
+cargo_deny() { cargo_tool cargo-deny 0.19.0; }
 
 # --- Prerequisites of single tests ------------------------------------------------------------------------------------
 
@@ -356,18 +382,7 @@ prepare() {
 # Installs MkDocs, and prints the Python that has it.
 mkdocs_python() (
   pins=tests/python/requirements/mkdocs.txt
-  python3 -c 'import ensurepip, venv' 2>/dev/null || die "the site needs Python 3 with venv; on Debian, install python3-venv"
-  venv=$cache/mkdocs-$({ python3 --version; cat "$pins"; } | cksum | cut -d' ' -f1)
-  mkdir -p "$cache"
-  exec 9>"$cache/mkdocs.lock"
-  flock 9
-  if [ ! -f "$venv/complete" ]; then
-    say "installing MkDocs into $venv"
-    python3 -m venv --clear "$venv" || exit
-    "$venv/bin/python" -m pip install --quiet --disable-pip-version-check --no-input -r "$pins" </dev/null >&2 ||
-      die "could not install the packages in $pins; see the error above"
-    touch "$venv/complete"
-  fi
+  venv=$(python_environment "mkdocs-$({ python3 --version; cat "$pins"; } | cksum | cut -d' ' -f1)" -r "$pins") || exit
   printf '%s\n' "$venv/bin/python"
 )
 
@@ -452,7 +467,15 @@ build_wheel() {
   exec 9>"$cache/wheel.lock"
   flock 9
   rm -rf "$out"
-  "$tools/maturin" build --profile "$profile" --target-dir "$CARGO_TARGET_DIR/wheel" --out "$out" </dev/null >&2
+  "$tools/maturin" build --profile "$profile" --target-dir "$CARGO_TARGET_DIR/wheel" --out "$out/plain" </dev/null >&2
+  # maturin takes licence files only from the checkout, so the generated one is added afterwards.
+  "$tools/wheel" unpack --dest "$out/plain/tree" "$out"/plain/*.whl >&2
+  metadata=$(realpath "$out"/plain/tree/*/*.dist-info)
+  mkdir -p "$metadata/licenses"
+  ./x notices python >"$metadata/licenses/THIRD-PARTY-NOTICES"
+  sed -i '/^Version: /a License-File: THIRD-PARTY-NOTICES' "$metadata/METADATA"
+  "$tools/wheel" pack --dest-dir "$out" "${metadata%/*}" >&2
+  rm -r "$out/plain"
   realpath "$out"/*.whl
 }
 
@@ -567,7 +590,10 @@ case $command in
     profile=${BUILD_PROFILE:-dist}
     prepare_machine build
     build_programs hadoop
-    jar=$(hadoop/build jar "$GOOSEFS_JNI_LIB")
+    notices=$(mktemp)
+    trap 'rm -f "$notices"' EXIT
+    ./x notices hadoop >"$notices"
+    jar=$(hadoop/build jar "$GOOSEFS_JNI_LIB" "$notices")
     install -D -m 644 "$jar" "$CARGO_TARGET_DIR/goosefs-hadoop.jar"
     realpath "$CARGO_TARGET_DIR/goosefs-hadoop.jar"
     ;;
@@ -576,6 +602,17 @@ case $command in
     profile=${BUILD_PROFILE:-dist}
     prepare_machine wheel
     build_wheel
+    ;;
+  notices)
+    case $* in goosefs | hadoop | python) ;; *) die "notices takes one of goosefs, hadoop and python" ;; esac
+    prepare_machine notices
+    deny=$(cargo_deny)
+    exec python3 packaging/notices.py "$deny" "$1"
+    ;;
+  deny)
+    prepare_machine build
+    deny=$(cargo_deny)
+    exec "$deny" --locked "$@"
     ;;
   docs)
     build_site "$@"

@@ -44,15 +44,7 @@ prepare_shellcheck() {
 # Installs the programs that build wheels, and prints their directory.
 wheel_tools() (
   set -- auditwheel==6.8.2 maturin==1.17.1 patchelf==0.19.3.0 wheel==0.48.0
-  venv=$cache/wheel-tools-$(echo "$@" | cksum | cut -d' ' -f1)
-  exec 9>"$cache/wheel-tools.lock"
-  flock 9
-  if [ ! -f "$venv/complete" ]; then
-    say "installing $* into $venv"
-    python3 -m venv --clear "$venv" || exit
-    "$venv/bin/python" -m pip install --quiet --disable-pip-version-check --no-input "$@" </dev/null >&2 || exit
-    touch "$venv/complete"
-  fi
+  venv=$(python_environment "wheel-tools-$(echo "$@" | cksum | cut -d' ' -f1)" "$@") || exit
   printf '%s\n' "$venv/bin"
 )
 

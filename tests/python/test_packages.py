@@ -4,12 +4,15 @@ import configparser
 import ensurepip
 import os
 import pathlib
+import re
 import shutil
 import subprocess
 import sysconfig
+import tarfile
 import tempfile
 import uuid
 import venv
+import zipfile
 
 import pytest
 
@@ -23,6 +26,7 @@ from stores.s3 import ACCESS_KEY, SECRET_KEY, clean_environment
 pytestmark = pytest.mark.full
 
 SITE_FILE = "/etc/goosefs/goosefs-site.properties"
+NOTICES = "THIRD-PARTY-NOTICES"
 
 
 @pytest.fixture(scope="session")
@@ -140,8 +144,71 @@ def pip_wheels():
     return sysconfig.get_config_var("WHEEL_PKG_DIR") or pathlib.Path(ensurepip.__file__).with_name("_bundled")
 
 
-def test_actionlint_accepts_the_workflows():
-    subprocess.run([prepare("actionlint"), CHECKOUT / ".github/workflows/release.yml"], check=True)
+def test_every_dependency_has_an_allowed_licence():
+    subprocess.run([CHECKOUT / "x", "deny", "check", "licenses"], check=True)
+
+
+def test_the_tarball_and_its_jar_carry_their_notices(packages, tmp_path):
+    subprocess.run(["tar", "-xf", packages[".gz"], "-C", tmp_path, "--strip-components=1"], check=True)
+    check_notices((tmp_path / "share/doc/goosefs" / NOTICES).read_text(), "goosefs")
+    with zipfile.ZipFile(tmp_path / "share/goosefs/goosefs-hadoop.jar") as jar:
+        check_notices(jar.read(f"META-INF/{NOTICES}").decode(), "hadoop")
+
+
+@pytest.mark.parametrize(("kind", "crate"), [("bin", "goosefs"), (".whl", "python")])
+def test_a_wheel_carries_and_declares_its_notices(packages, kind, crate):
+    with zipfile.ZipFile(packages[kind]) as wheel:
+        [metadata] = [path for path in zipfile.Path(wheel).iterdir() if path.name.endswith(".dist-info")]
+        check_notices((metadata / "licenses" / NOTICES).read_text(), crate)
+        assert f"\nLicense-File: {NOTICES}\n" in (metadata / "METADATA").read_text()
+        assert f"/licenses/{NOTICES},sha256=" in (metadata / "RECORD").read_text()
+
+
+def test_the_image_carries_the_notices_of_the_binary_and_the_system_files(tmp_path):
+    subprocess.run([CHECKOUT / "x", "image", "--no-clients", "--rootfs", tmp_path / "root"], check=True)
+    notices = (tmp_path / "root/usr/share/doc/goosefs" / NOTICES).read_text()
+    check_notices(notices, "goosefs")
+    for text in ["Erik Andersen", "GNU C Library", "GNU LESSER GENERAL PUBLIC LICENSE", "Mozilla Public License"]:
+        assert text in notices
+
+
+def check_notices(notices, crate):
+    """Checks that every library which cargo links into the program of `crate` has an entry and a licence text."""
+    command = ["cargo", "tree", "--locked", "--package", crate, "--edges=normal,no-proc-macro", "--prefix=none"]
+    tree = subprocess.check_output([*command, "--color=never"], cwd=CHECKOUT, text=True)
+    # Cargo prints our own crates with a path.
+    linked = {" ".join(library) for library in re.findall(r"^(\S+) v(\S+)$", tree, re.MULTILINE)}
+    listed = dict(re.findall(r"^(.+)\n    Licence: (.+)$", notices, re.MULTILINE))
+    assert linked and linked <= listed.keys()
+    with_text = set(re.findall(r"^(\S+ \S+): ", notices, re.MULTILINE))
+    assert {listed[library] for library in linked - with_text} <= {"0BSD", "CC0-1.0"}
+    assert "The Rust Standard Library is dual-licensed" in notices
+    assert "GCC RUNTIME LIBRARY EXCEPTION" in notices
+    if crate == "goosefs":
+        for library in ["The LevelDB Authors", "LZ4 Library", "For Zstandard software", "xxHash", "Daan Leijen"]:
+            assert library in notices
+    else:
+        assert "rocksdb" not in notices
+
+
+def test_every_command_has_a_man_page(packages):
+    reference = (CHECKOUT / "docs/reference/cli.md").read_text()
+    commands = [name.replace(" ", "-") for name in re.findall(r"^## (goosefs .*)$", reference, re.MULTILINE)]
+    with tarfile.open(packages[".gz"]) as tarball:
+        pages = {pathlib.Path(name).name.removesuffix(".1.gz") for name in tarball.getnames() if "/man/man1/" in name}
+    assert commands and {"goosefs", "goosefs-fs", *commands} <= pages
+    assert not pages & {"goosefs-docs", "goosefs-help", "goosefs-kubernetes"}
+    with zipfile.ZipFile(packages["bin"]) as wheel:
+        names = [name for name in wheel.namelist() if ".data/data/share/man/man1/goosefs" in name]
+    assert {pathlib.Path(name).stem for name in names} == pages
+
+
+@pytest.mark.skipif(not shutil.which("man"), reason="needs man")
+def test_man_shows_an_installed_page(host, packages):
+    install_tarball(host, packages)
+    page = host.run("man goosefs mount", "nobody")
+    for text in ["Mount a bucket or a cluster", "--endpoint-url", "goosefs mount s3://"]:
+        assert text in page
 
 
 def test_pip_builds_the_python_package_from_git_without_rocksdb(repository, own_local, tmp_path, monkeypatch):
@@ -182,6 +249,8 @@ def check_contents(host, prefix):
     assert not host.succeeds(f"test -r {SITE_FILE}", "nobody"), "the site file may hold credentials"
     assert host.succeeds(f"grep -q libgoosefs_hadoop.so {prefix}/share/goosefs/goosefs-hadoop.jar", "nobody")
     assert host.succeeds(f"grep -q _native.abi3.so {prefix}/share/goosefs/goosefs_io-*.whl", "nobody")
+    assert host.succeeds(f"grep -q librocksdb-sys {prefix}/share/doc/goosefs/{NOTICES}", "nobody")
+    assert ".TH goosefs-fs-ls 1" in host.run(f"zcat {prefix}/share/man/man1/goosefs-fs-ls.1.gz", "nobody")
     for name in ["alerts.yml", "dashboard.json"]:
         assert "Master_IsLeader" in host.run(f"cat {prefix}/share/goosefs/monitoring/{name}", "nobody")
     complete = f"""source {prefix}/share/bash-completion/completions/goosefs

@@ -1,4 +1,4 @@
-//! `cargo xtask lint`: rustfmt, clippy, Checkstyle, ShellCheck, the feature sets, ruff, mypy, the shards and tidy.
+//! `cargo xtask lint`: rustfmt, clippy, rustdoc, Checkstyle, ShellCheck, the feature sets, ruff, mypy, the shards and tidy.
 
 mod shared_build;
 mod shipped;
@@ -18,10 +18,16 @@ use std::time::Duration;
 /// How long clippy may take on a cold machine, beside the tests.
 const CHECK_LIMIT: Duration = Duration::from_secs(90 * 60);
 /// The other shell scripts predate the lint.
-const SHELL_SCRIPTS: [&str; 5] =
-    ["x", ".ci/run", "packaging/binary-wheel", "tools/prerequisites.sh", "tools/report-cpu-time"];
+const SHELL_SCRIPTS: [&str; 6] = [
+    "x",
+    ".ci/run",
+    "packaging/binary-wheel",
+    "packaging/image/build",
+    "tools/prerequisites.sh",
+    "tools/report-cpu-time",
+];
 
-/// Run rustfmt, clippy, Checkstyle, ShellCheck, ruff, mypy and tidy, and check the shards and that no test code is shipped
+/// Run rustfmt, clippy, rustdoc, Checkstyle, ShellCheck, ruff, mypy and tidy, and check the shards and that no test code is shipped
 #[derive(Args, Debug)]
 pub struct Lint {}
 
@@ -31,7 +37,7 @@ impl Lint {
         let root = tree::root()?;
         quick_checks(&mut report, &root)?;
         other_checks(&mut report, &root)?;
-        shipped_clippy(&mut report, &root)?;
+        release_checks(&mut report, &root)?;
         match report.failed() {
             0 => Ok(()),
             failed => bail!("{failed} of {} checks failed", report.suites.len()),
@@ -78,10 +84,17 @@ pub fn other_checks(report: &mut Report, root: &Path) -> Result<()> {
     report.check("mypy", || mypy(root))
 }
 
-/// Checks the binary without the test features, which every other build enables and which would hide a missing `cfg`.
-pub fn shipped_clippy(report: &mut Report, root: &Path) -> Result<()> {
+/// Runs the lints of the shard `packages`. They compile with other features than the tests, which takes minutes.
+pub fn release_checks(report: &mut Report, root: &Path) -> Result<()> {
+    // Every other build enables the test features, which would hide a missing `cfg`.
     report.check("clippy without test features", || {
         cargo(root, &["clippy", "--package=goosefs", "--locked", "--", "-D", "warnings"])
+    })?;
+    report.check("rustdoc of client", || {
+        let mut command = Command::new("cargo");
+        command.args(["doc", "--package=client", "--no-deps", "--locked"]).current_dir(root);
+        command.env("RUSTDOCFLAGS", "-D warnings");
+        Ok(suite::run(command, CHECK_LIMIT, suite::echo)?.success())
     })
 }
 
@@ -95,7 +108,7 @@ fn shellcheck(root: &Path) -> Result<bool> {
 
 fn ruff(root: &Path, args: &[&str]) -> Result<bool> {
     let mut command = python::module("ruff")?;
-    command.args(args).args(["--no-cache", "python", "tests/python"]).current_dir(root);
+    command.args(args).args(["--no-cache", "packaging", "python", "tests/python"]).current_dir(root);
     Ok(suite::run(command, CHECK_LIMIT, suite::echo)?.success())
 }
 

@@ -13,6 +13,7 @@ use std::process::Command;
 const SITE_FILE: &str = "goosefs-site.properties";
 const ALERTS: &str = "monitoring/alerts.yml";
 const DASHBOARD: &str = "monitoring/dashboard.json";
+const NOTICES: &str = "THIRD-PARTY-NOTICES";
 const DATA: u32 = 0o644;
 const EXECUTABLE: u32 = 0o755;
 
@@ -49,10 +50,14 @@ impl Package {
         let binary = staging.path().join("goosefs");
         output(Command::new("strip").arg("-o").arg(&binary).arg(&self.binary))?;
         let version = release_of(&binary)?;
-        let jar = output(Command::new(root.join("hadoop/build")).arg("jar").arg(&self.jni_library))?.trim().into();
+        let notices = write_notices(&root, "goosefs", staging.path())?;
+        let jar_notices = write_notices(&root, "hadoop", staging.path())?;
+        let mut build_jar = Command::new(root.join("hadoop/build"));
+        let jar = output(build_jar.arg("jar").arg(&self.jni_library).arg(jar_notices))?.trim().into();
         let wheel = self.wheel.file_name().context("--wheel must name a file")?.to_string_lossy().into_owned();
         write(&staging.path().join(&wheel), read(&self.wheel)?, DATA)?;
-        let builder = Builder { tree: Tree::of_git(&root)?, staging: staging.path(), binary, jar, wheel, version };
+        let tree = Tree::of_git(&root)?;
+        let builder = Builder { tree, staging: staging.path(), binary, notices, jar, wheel, version };
         let mut names = vec![builder.tarball()?];
         if output(Command::new("dpkg-shlibdeps").arg("--version")).is_ok() {
             names.push(builder.deb()?);
@@ -84,6 +89,13 @@ fn require_static_rocksdb(binary: &Path) -> Result<()> {
     Ok(())
 }
 
+/// Writes the third-party notices of the program that the crate `package` builds into `dir`, and returns their path.
+fn write_notices(root: &Path, package: &str, dir: &Path) -> Result<PathBuf> {
+    let path = dir.join(format!("{package}-notices"));
+    write(&path, output(Command::new(root.join("x")).args(["notices", package]))?, DATA)?;
+    Ok(path)
+}
+
 /// Returns the binary's version without the commit.
 fn release_of(binary: &Path) -> Result<String> {
     let version = output(Command::new(binary).arg("version"))?;
@@ -95,6 +107,8 @@ struct Builder<'a> {
     staging: &'a Path,
     /// The stripped binary.
     binary: PathBuf,
+    /// The binary's third-party notices. The JAR and the Python package's wheel contain their own.
+    notices: PathBuf,
     jar: PathBuf,
     /// The wheel's file name in the staging directory.
     wheel: String,
@@ -124,7 +138,8 @@ impl Builder<'_> {
     /// Builds the wheel that installs the binary in the staging directory, and returns its file name.
     fn binary_wheel(&self) -> Result<String> {
         let mut script = Command::new(self.tree.root().join("packaging/binary-wheel"));
-        Ok(output(script.arg(&self.binary).arg(&self.version).arg(self.staging))?.trim().to_owned())
+        script.arg(&self.binary).arg(&self.notices).arg(&self.version).arg(self.staging);
+        Ok(output(&mut script)?.trim().to_owned())
     }
 
     /// Packs the directory `top` of `parent` as `name`. Both `parent` and `name` are in the staging directory.
@@ -184,6 +199,10 @@ impl Builder<'_> {
         ] {
             write(&dir.join(path), output(Command::new(&self.binary).args(["completions", shell]))?, DATA)?;
         }
+        let man_pages = dir.join("share/man/man1");
+        output(Command::new(&self.binary).args(["docs", "man"]).arg(&man_pages))?;
+        output(Command::new("gzip").args(["--best", "--no-name", "--recursive"]).arg(&man_pages))?;
+        write(&dir.join("share/doc/goosefs").join(NOTICES), read(&self.notices)?, DATA)?;
         let is_manual = |file: &&str| match file.split_once('/') {
             Some((directory, _)) => matches!(directory, "docs" | "design"),
             None => file.ends_with(".md"),

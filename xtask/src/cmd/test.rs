@@ -12,7 +12,7 @@ use crate::shards::Shards;
 use crate::suite::Report;
 use crate::tree::{self, Tree};
 use anyhow::{Result, ensure};
-use clap::Args;
+use clap::{Args, ValueEnum};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -35,6 +35,9 @@ pub struct Test {
     /// Run the default lints and tests that --quick leaves out
     #[arg(long, exclusive = true)]
     skip_quick: bool,
+    /// Run only the default tests that are written in this language, and no lints
+    #[arg(long, exclusive = true, value_name = "LANGUAGE")]
+    only: Option<Language>,
     /// Run every shard after the default tests
     #[arg(long)]
     full: bool,
@@ -47,6 +50,22 @@ pub struct Test {
     /// Run only the Rust and Python tests whose name or suite contains one of these strings, and no lints
     #[arg(value_name = "FILTER")]
     filters: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Language {
+    Python,
+    Rust,
+}
+
+impl Language {
+    /// Returns the tests of `selection` that are written in this language.
+    fn tests_of(self, selection: Selection) -> Selection {
+        match self {
+            Language::Python => Selection { pytest: selection.pytest, ..Selection::default() },
+            Language::Rust => Selection { pytest: BTreeSet::new(), ..selection },
+        }
+    }
 }
 
 impl Test {
@@ -85,7 +104,7 @@ impl Test {
 
     /// Runs the lints that accompany the tests of `scope`.
     fn lint(&self, scope: &Scope, report: &mut Report, root: &Path) -> Result<()> {
-        if !self.filters.is_empty() {
+        if !self.filters.is_empty() || self.only.is_some() {
             return Ok(());
         }
         match scope {
@@ -96,7 +115,7 @@ impl Test {
                 }
                 lint::other_checks(report, root)
             }
-            Scope::Shard { name, .. } if name == "packages" => lint::shipped_clippy(report, root),
+            Scope::Shard { name, .. } if name == "packages" => lint::release_checks(report, root),
             Scope::Shard { .. } | Scope::Nightly { .. } => Ok(()),
         }
     }
@@ -109,6 +128,8 @@ impl Test {
             runs.push(run(Scope::Quick, quick::tests()));
         } else if self.skip_quick {
             runs.push(run(Scope::Default, quick::other_tests(tree)?));
+        } else if let Some(language) = self.only {
+            runs.push(run(Scope::Default, language.tests_of(Selection::of(tree, &[])?)));
         } else if self.shards.is_empty() {
             runs.push(run(Scope::Default, Selection::of(tree, &self.filters)?));
         }
