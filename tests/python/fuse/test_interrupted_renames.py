@@ -2,6 +2,8 @@
 
 import contextlib
 import os
+import re
+import shlex
 import signal
 import subprocess
 
@@ -101,6 +103,10 @@ def test_removing_the_target_after_a_crash_keeps_the_sources(user, uri, bucket, 
     eventually(lambda: "deleted or replaced copies" in user.run("doctor", "mnt").stdout)
     assert names(bucket, "src/") == NAMES
     assert [(mount / "src" / name).read_text() for name in sorted(os.listdir(mount / "src"))] == NAMES
+
+    [prefix] = re.findall(r"begin a command with: goosefs (.*)", user.run("doctor", "mnt").stdout)
+    user.cli(*shlex.split(prefix), "fs", "rm", "-R", f"file://{mount.path}/src")
+    assert names(bucket, "src/") == [] and "Nothing is wrong" in user.cli("doctor", "mnt")
 
 
 @pytest.mark.parametrize("is_committed", [False, True])

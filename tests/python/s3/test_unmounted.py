@@ -31,6 +31,21 @@ def test_a_bucket_in_the_root_store_works_and_is_reported(start_local, connect, 
         eventually(lambda: reported(cluster) == [], what="the gateway's heartbeat")
 
 
+@pytest.mark.full
+def test_the_doctors_advice_moves_a_bucket_from_the_root_store_to_the_store(start_local, connect, bucket):
+    cluster = start_local()
+    s3 = connect(cluster).client()
+    s3.create_bucket(Bucket=bucket.name)
+    s3.put_object(Bucket=bucket.name, Key="old", Body=b"1")
+    assert "mount the bucket with goosefs ns create" in cluster.cli("fsadmin", "doctor")
+
+    cluster.cli("fs", "mv", f"/{bucket.name}", "/renamed")
+    cluster.mount(bucket.name, f"s3://{bucket.name}/", bucket.server.endpoint)
+    cluster.cli("fs", "cp", "/renamed/*", f"/{bucket.name}")
+    s3.put_object(Bucket=bucket.name, Key="new", Body=b"2")
+    assert bucket.contents() == {"old": b"1", "new": b"2"} and reported(cluster) == []
+
+
 @pytest.mark.minio
 def test_a_refused_bucket_works_once_the_endpoint_is_mounted(start_local, connect, bucket):
     cluster = start_local({CREATION: "refuse"})

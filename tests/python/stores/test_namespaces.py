@@ -61,12 +61,14 @@ def test_a_new_credential_is_in_use_when_update_returns(request, bucket, proxy, 
     assert revoked.requests == []
 
 
+@pytest.mark.moto
 def test_doctor_reports_a_revoked_credential(cluster, proxy):
-    with revoke(proxy, ACCESS_KEY):
-        done = cluster.run("fsadmin", "doctor")
+    revoke(proxy, ACCESS_KEY)
+    done = cluster.run("fsadmin", "doctor")
     assert done.returncode == 1
     for words in ["/data (s3://", "InvalidAccessKeyId", "ns update"]:
         assert words in done.stdout
+    cluster.cli("ns", "update", "data", *NEW_SECRETS)
     cluster.cli("fsadmin", "doctor")
 
 

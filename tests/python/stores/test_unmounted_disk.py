@@ -1,11 +1,13 @@
 """A worker does not start a new cache on the empty mount point of its disk."""
 
 import contextlib
+import itertools
+import shutil
 import subprocess
 
 import pytest
 
-from conftest import START_SECONDS, free_ports
+from conftest import START_SECONDS, eventually, free_ports
 from launcher import ServerProcess, command_line
 
 
@@ -74,3 +76,25 @@ def test_a_memory_tier_starts_without_its_tmpfs(new_worker):
     worker.start_and_stop(is_mounted=True)
     worker.start_and_stop(is_mounted=False)
     assert (worker.disk / "cache/identity.json").exists()
+
+
+@pytest.mark.full
+def test_the_doctors_advice_returns_a_deleted_cache_directory_to_service(start_local, tmp_path):
+    def caches_a_new_file():
+        name = f"f{next(numbers)}"
+        (cluster.store / name).write_text("x" * (4 << 20))
+        cluster.cli("fs", "ls", "-f", "/")
+        cluster.run("fs", "load", f"/{name}")
+        return cluster.worker_address in cluster.cli("fs", "location", f"/{name}")
+
+    numbers = itertools.count()
+    cache = tmp_path / "disk"
+    cluster = start_local({"goosefs.worker.tieredstore.level0.dirs.path": cache})
+    shutil.rmtree(cache)
+    assert not caches_a_new_file()
+    eventually(lambda: "then run goosefs fsadmin reloadWorker" in cluster.run("fsadmin", "doctor").stdout)
+
+    cache.mkdir()
+    cluster.cli("fsadmin", "reloadWorker")
+    eventually(lambda: cluster.run("fsadmin", "doctor").stdout.startswith("Nothing is wrong"))
+    eventually(caches_a_new_file)

@@ -177,7 +177,8 @@ def test_rights_lapse_only_when_the_store_confirms_absence(start_cluster, bucket
     assert rights(cluster, "/data/present") == rights(cluster, "/data/refused") == PRIVATE
 
 
-def test_at_the_limit_a_directory_loads_for_its_owner_only(start_cluster, bucket):
+def lose_rights(start_cluster, bucket):
+    """Returns a cluster that could not remember the rights of /data/hr/lost."""
     cluster = start_cluster({"goosefs.master.remembered.rights.max": "1"})
     eventually(lambda: report(cluster)["limit"] == 1)
     for key in ["hr/kept", "hr/lost"]:
@@ -187,6 +188,19 @@ def test_at_the_limit_a_directory_loads_for_its_owner_only(start_cluster, bucket
     doctor = cluster.run("fsadmin", "doctor", "rights")
     assert doctor.returncode == 1
     assert "/data/hr\n" in doctor.stdout
+    return cluster
+
+
+@pytest.mark.full
+def test_a_recursive_chmod_restores_a_directory_that_lost_its_rights(start_cluster, bucket):
+    cluster = lose_rights(start_cluster, bucket)
+    cluster.cli("fs", "chmod", "-R", "755", "/data/hr")
+    cluster.cli("fsadmin", "doctor", "rights")
+    assert can_read(cluster, "bob", "/data/hr/lost")
+
+
+def test_at_the_limit_a_directory_loads_for_its_owner_only(start_cluster, bucket):
+    cluster = lose_rights(start_cluster, bucket)
     assert not can_read(cluster, "bob", "/data/hr/lost")
     assert rights(cluster, "/data/hr/kept") == PRIVATE
 

@@ -2,6 +2,9 @@
 
 import contextlib
 import getpass
+import json
+import re
+import shlex
 import sys
 
 import pytest
@@ -11,7 +14,9 @@ from launcher import eventually
 from package.staging import stage
 from s3 import gateway
 from zones.conftest import MIB, UNPERSISTED, await_copies, cat, check, fetched_bytes, mounted, put_files, write
+from zones.region import CACHE_PER_ZONE, WORKERS_PER_ZONE
 
+QUOTA = "goosefs.worker.tieredstore.level0.dirs.quota"
 BATCH_READER = """
 import sys, goosefs_io
 files = goosefs_io.GooseFileSystem().cat(sys.argv[1:])
@@ -153,6 +158,38 @@ def test_the_doctor_warns_of_a_zone_without_workers(region):
     a = region.zones[0]
     assert b"client's zone" not in a.run("doctor")
     assert b"the workers are in a, b, c" in a.run("doctor", "-Dgoosefs.zone=aa")
+
+
+@pytest.mark.full
+def test_the_advice_names_the_zone_whose_cache_is_too_small_and_the_size_that_it_needs(start_region):
+    region = start_region(CACHE_PER_ZONE | {QUOTA: "6MB"})
+    large, small, _ = region.zones
+
+    def resize(zone, mebibytes):
+        zone.site.write_text(re.sub(f"{QUOTA}=.*", f"{QUOTA}={mebibytes // WORKERS_PER_ZONE}MB", zone.site.read_text()))
+
+    def advice():
+        return json.loads(small.run("fsadmin", "doctor", "speed", "--json"))["speed"]
+
+    def is_cached():
+        small.store.clear()
+        check(small, files)
+        return fetched_bytes(small, "set") == 0
+
+    resize(large, 256)
+    large.run("fsadmin", "reloadWorker")
+    files = put_files(region, "set", 40, MIB // 2)
+    for _ in range(6):
+        check(large, files)
+        assert not is_cached()
+    [found] = eventually(advice, 60, "advice")
+    need = re.search(r"The cache of zone b is too small.* With (\d+)\.00MB instead of 12\.00MB", found["evidence"])
+    assert need and 20 <= int(need[1]) <= 48 and QUOTA in found["remedy"], found
+
+    resize(small, int(need[1]))
+    small.run(*shlex.split(found["command"])[1:])
+    eventually(is_cached, 60, "a pass without the store")
+    eventually(lambda: is_cached() and advice() == [], 60, "the advice to end")
 
 
 def test_bad_zones_are_refused_by_name(region):
