@@ -24,6 +24,14 @@ def test_oversized_input_is_refused(run, arguments, limit):
     assert done.returncode != 0 and limit in done.stderr, done.stderr
 
 
+def test_a_list_of_too_many_paths_is_refused_before_it_reaches_the_master(start_local, tmp_path):
+    cluster = start_local()
+    cluster.kill()
+    (tmp_path / "list").write_text("".join(f"/d/{number}\n" for number in range(900_000)))
+    done = cluster.run("fs", "distributedLoad", "--list", tmp_path / "list")
+    assert done.returncode != 0 and "at most 50000 paths" in done.stderr, done.stderr
+
+
 def test_the_site_file_is_limited_to_one_mebibyte(run, tmp_path):
     site = tmp_path / "site"
     site.write_bytes(b"#" * (1 << 20))

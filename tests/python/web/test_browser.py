@@ -16,6 +16,19 @@ pytestmark = pytest.mark.full
 
 MARKUP = "<img src=x onerror=alert(1)>"
 NAMES = [MARKUP, "\"'><script>alert(2)<script>", "a&amp;b?path=%2F#c+d", "two  spaces", "line\nbreak", "gpj.\u202eexe"]
+# Returns where the browser has drawn a piece of an element's text.
+LEFT_EDGE = """(element, text) => {
+    const nodes = document.createTreeWalker(element, NodeFilter.SHOW_TEXT);
+    while (nodes.nextNode()) {
+        const start = nodes.currentNode.data.indexOf(text);
+        if (start >= 0) {
+            const range = document.createRange();
+            range.setStart(nodes.currentNode, start);
+            range.setEnd(nodes.currentNode, start + text.length);
+            return range.getBoundingClientRect().left;
+        }
+    }
+}"""
 
 
 def test_every_page_has_an_empty_state_and_shows_live_data(admin, cluster, bucket, tmp_path):
@@ -267,3 +280,41 @@ def test_a_form_on_another_origin_changes_nothing(admin, cluster):
     admin.press("Send")
     assert "did not come from a page of this session" in admin.text()
     assert cluster.cli("fs", "pin") == ""
+
+
+def test_the_workers_page_shows_the_zone(page, start_local):
+    cluster = start_local({"goosefs.zone": "west-1"})
+    page.log_in(login_link(cluster))
+    page.follow("Workers")
+    assert "Zone west-1" in page.row(cluster.worker_address)
+
+
+@pytest.mark.parametrize("price", ["0.02", "900000000"])
+def test_long_labels_of_the_savings_chart_stay_inside_it(page, start_cluster, bucket, price):
+    cluster = start_cluster({"goosefs.master.savings.price.traffic": price, "goosefs.master.savings.price.cache": 0})
+    bucket.put("f", b"x" * 2**20)
+    cluster.cli("fs", "cat", *["/data/f"] * 4)
+    page.log_in(login_link(cluster))
+    page.reload_until("3.00MB of 4.00MB read")
+    chart = page.main.locator("figure").filter(has_text="Estimated savings").locator("svg")
+    labels = chart.locator("text[text-anchor=end]").all()
+    assert max(len(label.text_content().strip()) for label in labels) >= 7
+    for width in [1280, 340]:
+        page.page.set_viewport_size({"width": width, "height": 800})
+        assert min(label.bounding_box()["x"] for label in labels) > chart.bounding_box()["x"], width
+
+
+def test_right_to_left_names_keep_their_order_in_a_path(page, start_local):
+    def left_edges(element):
+        return [element.evaluate(LEFT_EDGE, name) for name in names]
+
+    names = ["\u05d0\u05d1", "\u0633\u0644", "2024"]
+    cluster = start_local()
+    cluster.store.joinpath(*names).mkdir(parents=True)
+    path = "/" + "/".join(names)
+    page.log_in(login_link(cluster))
+    page.open("/files", path=path)
+    in_heading = left_edges(page.main.get_by_role("heading", level=1))
+    page.press("Load")
+    in_job = left_edges(page.main.get_by_role("link", name=path))
+    assert in_heading == sorted(in_heading) and in_job == sorted(in_job)
