@@ -1,12 +1,21 @@
 """The day has the shape that it promises, and its checker tells current, stale and wrong results apart."""
 
 import collections
+import contextlib
 import dataclasses
+from pathlib import Path
 
+import pytest
+
+from bench.day import __main__ as day
 from bench.day import trace
 from bench.day.checker import Checker, Version
 from bench.day.data import Data, late_source
+from bench.day.figures import TIMED_KINDS, Outcome
 from bench.day.plan import PERIOD_SECONDS, Plan, Query, Training
+from bench.day.store import PRICES, Usage
+from bench.day.systems import SYSTEMS, Setup, no_cache
+from bench.harness import Run
 
 
 def test_the_plan_is_repeatable_and_overfills_the_cache_for_five_minutes() -> None:
@@ -43,3 +52,37 @@ def test_results_are_current_stale_or_wrong() -> None:
     # A copy of the input lacks the transformation.
     checker.check_output(2, list(data.batches[2].values()))
     assert len(checker.wrong) == 5
+
+
+def test_systems_alternate_and_the_days_of_one_round_are_compared(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    # The seconds of each kind of job in each round. JuiceFS fails in its second round.
+    seconds = {"GooseFS": [1, 6, 2], "GooseFS-accelerated": [3, 3, 3], "No-cache": [2, 4, 8], "JuiceFS": [1, 0, 2]}
+    order: list[str] = []
+
+    def run_day(_run: Run, name: str, _plan: Plan, data: Data, _members: Path | None) -> Outcome:
+        took = seconds[name][order.count(name)]
+        order.append(name)
+        assert took, "no mount"
+        checker = Checker(data)
+        if len(order) == 2:
+            checker.check_output(2, [])
+        usage = Usage(dict.fromkeys(PRICES, took), 0, 0)
+        return Outcome(300, {kind: [took] for kind in TIMED_KINDS}, usage, checker, [], [], [])
+
+    monkeypatch.setattr(day, "run_day", run_day)
+    monkeypatch.setattr(day, "isolate_network", lambda _: None)
+    monkeypatch.setattr(day, "memory_group", contextlib.nullcontext)
+    monkeypatch.setitem(SYSTEMS, "JuiceFS", Setup(no_cache))
+    figures = {figure.what: figure for figure in day.compare(list(seconds), Plan(shrink=100), 3, tmp_path)}
+
+    assert order == [*seconds, *reversed(seconds), *seconds]
+    assert figures["GooseFS: job time"].measured == "6.0 s (3.0 s to 18.0 s)"
+    training = figures["training against no cache"]
+    assert training.measured == "0.50× (0.25× to 1.50×)" and training.holds
+    against_peer = figures["job time against JuiceFS"]
+    assert against_peer.measured == "1.00×" and not against_peer.holds
+    assert figures["GooseFS-accelerated: job time against no cache"].measured == "0.75× (0.38× to 1.50×)"
+    failed = [what for what, figure in figures.items() if figure.has_failed]
+    assert failed == ["JuiceFS", "GooseFS-accelerated: wrong results"]

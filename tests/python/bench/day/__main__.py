@@ -1,6 +1,10 @@
-"""Runs the day on one system after another. Each has its own store, Spark session and data loaders."""
+"""Runs the day on one system after another, in several rounds.
+
+Each day has its own store, Spark session and data loaders.
+"""
 
 import contextlib
+import functools
 import multiprocessing
 import sys
 import time
@@ -10,16 +14,18 @@ from pathlib import Path
 from bench import harness
 from bench.day import page_cache
 from bench.day.data import Data
-from bench.day.figures import Figures, Outcome
+from bench.day.figures import Figures, Outcome, Rounds
 from bench.day.jobs import Jobs, sleep_until
 from bench.day.plan import PAGE_CACHE_BYTES, PERIOD_SECONDS, Plan
 from bench.day.store import Store
-from bench.day.systems import SYSTEMS, Access
+from bench.day.systems import OUR_SETUPS, SYSTEMS, Access
 from bench.disk import memory_group
 from bench.harness import Figure, Run
 from bench.peers import queries
 from bench.peers.comparison import isolate_network
 from bench.peers.system import CacheConfig
+from bench.rounds import in_turn
+from spark.gateway import counting
 from spark.session import spark_session
 
 LOADERS = 4
@@ -33,22 +39,22 @@ def main() -> None:
     names = harness.selected_systems({name: name for name in SYSTEMS})
     harness.exit_on_signals()
     queries.install()
-    harness.report(compare(names, Plan(options.shrink), options.dir), options.output)
+    harness.report(compare(names, Plan(options.shrink), options.rounds, options.dir), options.output)
 
 
-def compare(names: list[str], plan: Plan, directory: Path | None) -> Iterator[Figure]:
-    """Yields a system's figures before it stops its servers. A system that fails does not stop the others."""
+def compare(names: list[str], plan: Plan, rounds: int, directory: Path | None) -> Iterator[Figure]:
+    """Yields a day's job time before it stops its servers. A day that fails does not stop the others."""
     data = Data(plan)
     figures = Figures(plan)
-    outcomes: dict[str, Outcome] = {}
+    outcomes: dict[str, Rounds] = {name: {} for name in names}
     members: Path | None = None
 
-    def measure(name: str) -> Iterator[Figure]:
+    def measure(number: int, name: str) -> Iterator[Figure]:
         SYSTEMS[name].install()
         with contextlib.ExitStack() as cleanup:
             isolate_network(cleanup)
-            outcomes[name] = run_day(Run(cleanup, directory), name, plan, data, members)
-            yield from figures.of_system(name, outcomes[name])
+            outcomes[name][number] = run_day(Run(cleanup, directory), name, plan, data, members)
+            yield figures.of_round(name, number, outcomes[name][number])
 
     yield from figures.of_plan()
     with contextlib.ExitStack() as group:
@@ -56,7 +62,10 @@ def compare(names: list[str], plan: Plan, directory: Path | None) -> Iterator[Fi
             members = group.enter_context(memory_group(page_cache.UNLIMITED_BYTES))
         except OSError as error:
             yield Figure("page cache", f"not limited, so it enlarges every cache: {error}", "limited", holds=False)
-        yield from harness.each_row(names, measure)
+        for number in range(rounds):
+            yield from harness.each_row(in_turn(names, number), functools.partial(measure, number))
+        for name in names:
+            yield from figures.of_system(name, outcomes[name].values())
         yield from figures.of_targets(outcomes)
 
 
@@ -80,8 +89,11 @@ def run_day(run: Run, name: str, plan: Plan, data: Data, members: Path | None) -
     jobs.seconds.clear()
     page_cache_bytes.clear()
     store.take_usage()
-    elapsed_seconds, cache_bytes = harness.timed(lambda: run_periods(name, plan, jobs, access))
+    with counting(spark._jvm) as read_bytes:
+        elapsed_seconds, cache_bytes = harness.timed(lambda: run_periods(name, plan, jobs, access))
     usage = store.take_usage()
+    if name in OUR_SETUPS and not read_bytes["cached"] + read_bytes["fetched"]:
+        raise AssertionError(f"Spark bypassed GooseFS: {read_bytes}")
     for partition in plan.new_partitions:
         jobs.checker.check_output(partition, list(access.outside.contents(f"table/{partition}/part-").values()))
     return Outcome(elapsed_seconds, jobs.seconds, usage, jobs.checker, jobs.errors, cache_bytes, page_cache_bytes[:])

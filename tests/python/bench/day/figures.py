@@ -1,22 +1,25 @@
-"""The figures of each system's day, and the targets that compare them."""
+"""The figures of each system's days, as medians with ranges, and the targets that compare them."""
 
 import dataclasses
 import statistics
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 
 from bench import optimum
 from bench.day import trace
 from bench.day.checker import Checker
 from bench.day.plan import PAGE_CACHE_BYTES, Etl, Job, Plan, Query, Training
-from bench.day.store import Usage
-from bench.day.systems import BASELINE, PEERS
+from bench.day.store import PRICES, Usage
+from bench.day.systems import BASELINE, OUR_SETUPS
 from bench.driver import MIB
 from bench.harness import Figure
 from bench.peers.results import OURS
+from bench.rounds import spread
 
 TIMED_KINDS = {Etl: "ETL jobs", Query: "BI queries", Training: "training"}
 TIME_TARGET = 0.5
 PRICE_TARGET = 0.5
+TRAINING_TARGET = 0.95
+PEER_TARGETS = {"Alluxio": 1, "JuiceFS": 0.95}
 SERVED_TARGET = 0.6
 OPTIMUM_GAP_TARGET_POINTS = 10
 # The default freshness, and a mount's attribute timeout.
@@ -40,6 +43,29 @@ class Outcome:
         return sum(sum(self.seconds[kind]) for kind in TIMED_KINDS)
 
 
+# One system's outcomes by the number of the round. A round that failed is absent.
+Rounds = dict[int, Outcome]
+
+
+@dataclasses.dataclass(frozen=True)
+class Comparison:
+    what: str
+    other: str
+    measure: Callable[[Outcome], float]
+    ratio_max: float
+
+
+COMPARISONS = [
+    Comparison("job time against no cache", BASELINE, lambda it: it.job_seconds, TIME_TARGET),
+    Comparison("training against no cache", BASELINE, lambda it: sum(it.seconds[Training]), TRAINING_TARGET),
+    Comparison("request price against no cache", BASELINE, lambda it: it.usage.request_price, PRICE_TARGET),
+    *(
+        Comparison(f"job time against {name}", name, lambda it: it.job_seconds, ratio)
+        for name, ratio in PEER_TARGETS.items()
+    ),
+]
+
+
 class Figures:
     def __init__(self, plan: Plan) -> None:
         accesses = trace.accesses(plan)
@@ -54,59 +80,74 @@ class Figures:
         yield Figure("optimum: read bytes served without the store", f"{self._optimum:.1%}")
         yield Figure("optimum, with the page cache as further space", f"{self._optimum_with_pages:.1%}")
 
-    def of_system(self, name: str, outcome: Outcome) -> Iterator[Figure]:
-        yield Figure(f"{name}: job time", f"{outcome.job_seconds:.1f} s in a day of {outcome.elapsed_seconds:.0f} s")
-        for kind, title in TIMED_KINDS.items():
-            seconds = outcome.seconds[kind]
-            spread = f"median {statistics.median(seconds):.2f} s, longest {max(seconds):.2f} s"
-            yield Figure(f"{name}: {title}", f"{sum(seconds):.1f} s; {spread}")
+    def of_round(self, name: str, number: int, outcome: Outcome) -> Figure:
+        measured = f"{outcome.job_seconds:.1f} s in a day of {outcome.elapsed_seconds:.0f} s"
+        return Figure(f"{name}: job time in round {number + 1}", measured)
 
-        usage = outcome.usage
-        yield Figure(f"{name}: store bytes", f"{_size(usage.read_bytes)} read, {_size(usage.written_bytes)} written")
-        yield Figure(f"{name}: read bytes served without the store", f"{self._served(usage.read_bytes):.1%}")
-        yield Figure(f"{name}: store requests", ", ".join(f"{n:,} {kind}" for kind, n in usage.requests.items() if n))
-        yield Figure(f"{name}: price of store requests", f"${usage.request_price:.5f}")
-
-        if sizes := outcome.cache_bytes:
-            yield Figure(f"{name}: cache on disk", f"{_size(sizes[0])} at the start, at most {_size(max(sizes))}")
-        if sizes := outcome.page_cache_bytes:
-            yield Figure(f"{name}: page cache", f"{_size(statistics.mean(sizes))}, at most {_size(max(sizes))}")
-        yield from _correctness(name, outcome)
-
-    def of_targets(self, outcomes: Mapping[str, Outcome]) -> Iterator[Figure]:
-        """Leaves out the comparisons with systems that have no outcome."""
-        if not (ours := outcomes.get(OURS)):
+    def of_system(self, name: str, days: Collection[Outcome]) -> Iterator[Figure]:
+        if not days:
             return
-        if baseline := outcomes.get(BASELINE):
-            ratio = ours.job_seconds / baseline.job_seconds
-            yield Figure("job time against no cache", f"{ratio:.2f}×", f"≤ {TIME_TARGET}×", ratio <= TIME_TARGET)
-            ratio = ours.usage.request_price / baseline.usage.request_price
-            yield Figure("request price against no cache", f"{ratio:.2f}×", f"≤ {PRICE_TARGET}×", ratio <= PRICE_TARGET)
-        for name in PEERS:
-            if peer := outcomes.get(name):
-                ratio = ours.job_seconds / peer.job_seconds
-                yield Figure(f"job time against {name}", f"{ratio:.2f}×", "< 1×", ratio < 1)
-        served = self._served(ours.usage.read_bytes)
-        target = f"≥ {SERVED_TARGET:.0%}"
-        yield Figure("read bytes served without the store", f"{served:.1%}", target, served >= SERVED_TARGET)
-        gap = 100 * (self._optimum - served)
+        yield Figure(f"{name}: job time", spread([day.job_seconds for day in days], "{:.1f} s"))
+        for kind, title in TIMED_KINDS.items():
+            seconds = [job for day in days for job in day.seconds[kind]]
+            total = spread([sum(day.seconds[kind]) for day in days], "{:.1f} s")
+            each = f"median job {statistics.median(seconds):.2f} s, longest {max(seconds):.2f} s"
+            yield Figure(f"{name}: {title}", f"{total}; {each}")
+
+        usages = [day.usage for day in days]
+        yield Figure(f"{name}: store bytes read", _size(*(usage.read_bytes for usage in usages)))
+        yield Figure(f"{name}: store bytes written", _size(*(usage.written_bytes for usage in usages)))
+        served = [self._served(usage.read_bytes) for usage in usages]
+        yield Figure(f"{name}: read bytes served without the store", spread(served, "{:.1%}"))
+        for method in PRICES:
+            if any(counts := [usage.requests[method] for usage in usages]):
+                yield Figure(f"{name}: {method} requests", spread(counts, "{:,.0f}"))
+        yield Figure(f"{name}: price of store requests", spread([usage.request_price for usage in usages], "${:.5f}"))
+
+        if starts := [day.cache_bytes[0] for day in days if day.cache_bytes]:
+            largest = max(size for day in days for size in day.cache_bytes)
+            yield Figure(f"{name}: cache on disk", f"{_size(*starts)} at the start, at most {_size(largest)}")
+        if sizes := [size for day in days for size in day.page_cache_bytes]:
+            yield Figure(f"{name}: page cache", f"{_size(statistics.mean(sizes))}, at most {_size(max(sizes))}")
+        yield from _correctness(name, days)
+
+    def of_targets(self, outcomes: Mapping[str, Rounds]) -> Iterator[Figure]:
+        """Compares the days of the same round. The targets apply only to Spark on gfs://."""
+        for name in OUR_SETUPS:
+            for figure in self._comparisons(outcomes.get(name, {}), outcomes):
+                yield figure if name == OURS else Figure(f"{name}: {figure.what}", figure.measured)
+
+    def _comparisons(self, ours: Rounds, outcomes: Mapping[str, Rounds]) -> Iterator[Figure]:
+        if not ours:
+            return
+        for it in COMPARISONS:
+            theirs = outcomes.get(it.other, {})
+            if ratios := [it.measure(ours[number]) / it.measure(theirs[number]) for number in ours if number in theirs]:
+                holds = statistics.median(ratios) <= it.ratio_max
+                yield Figure(it.what, spread(ratios, "{:.2f}×"), f"≤ {it.ratio_max}×", holds)
+        served = [self._served(day.usage.read_bytes) for day in ours.values()]
+        holds = statistics.median(served) >= SERVED_TARGET
+        yield Figure("share served without the store", spread(served, "{:.1%}"), f"≥ {SERVED_TARGET:.0%}", holds)
+        gaps = [100 * (self._optimum - share) for share in served]
+        holds = statistics.median(gaps) <= OPTIMUM_GAP_TARGET_POINTS
         target = f"≤ {OPTIMUM_GAP_TARGET_POINTS} points"
-        yield Figure("distance from the optimum", f"{gap:.1f} points", target, gap <= OPTIMUM_GAP_TARGET_POINTS)
+        yield Figure("distance from the optimum", spread(gaps, "{:.1f} points"), target, holds)
 
     def _served(self, store_bytes: int) -> float:
         return 1 - store_bytes / self._read_bytes
 
 
-def _correctness(name: str, outcome: Outcome) -> Iterator[Figure]:
-    """Counts the faults of every system, but judges only those of GooseFS."""
-    is_ours = name == OURS
-    stale = outcome.checker.stale_seconds
+def _correctness(name: str, days: Collection[Outcome]) -> Iterator[Figure]:
+    """Counts the faults of every system in all rounds, but judges only those of GooseFS."""
+    is_ours = name in OUR_SETUPS
+    stale = [seconds for day in days for seconds in day.checker.stale_seconds]
     oldest = max(stale, default=0)
     target = f"≤ {STALE_TARGET_SECONDS} s" if is_ours else ""
     measured = f"{len(stale)}, by at most {oldest:.1f} s" if stale else "0"
     yield Figure(f"{name}: stale queries and samples", measured, target, oldest <= STALE_TARGET_SECONDS)
-    yield Figure(f"{name}: failed attempts", _count(outcome.errors), "0" if is_ours else "", not outcome.errors)
-    wrong = outcome.checker.wrong
+    errors = [error for day in days for error in day.errors]
+    yield Figure(f"{name}: failed attempts", _count(errors), "0" if is_ours else "", not errors)
+    wrong = [result for day in days for result in day.checker.wrong]
     yield Figure(f"{name}: wrong results", _count(wrong), has_failed=is_ours and bool(wrong))
 
 
@@ -114,5 +155,5 @@ def _count(causes: list[str]) -> str:
     return f"{len(causes)}; first: {' '.join(causes[0].split())[:80]}" if causes else "0"
 
 
-def _size(size_bytes: float) -> str:
-    return f"{size_bytes / MIB:,.0f} MiB"
+def _size(*sizes_bytes: float) -> str:
+    return spread([size / MIB for size in sizes_bytes], "{:,.0f} MiB")

@@ -2,6 +2,7 @@
 
 import concurrent.futures
 import dataclasses
+import functools
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
@@ -11,7 +12,7 @@ from bench.peers.system import CacheConfig, System, Work
 from bench.peers.systems.alluxio import Alluxio
 from bench.peers.systems.goosefs import GooseFs
 from bench.peers.systems.juicefs import JuiceFsOnRedis
-from spark.connectors import BARE, connector_settings
+from spark.connectors import BARE, accelerated, connector_settings
 from stores.s3 import Bucket
 
 # Hadoop's default for local paths would write and read a checksum file beside each file on a mount.
@@ -57,6 +58,14 @@ class MountedAlluxio(Alluxio):
         return self._fuse.servers
 
 
+class AcceleratedGooseFs(GooseFs):
+    name = "GooseFS-accelerated"
+
+    def hadoop(self) -> tuple[str, dict[str, str]]:
+        settings = connector_settings("s3a", self.run.remote.port) | accelerated(self._cluster.address)
+        return f"s3a://{self.run.bucket.name}", settings
+
+
 class SharedJuiceFs(JuiceFsOnRedis):
     def mount_second_client(self) -> SecondMount:
         """Mounts the volume again, without a cache and without the proxy."""
@@ -72,9 +81,9 @@ def no_cache(run: Run, _cache: CacheConfig, files: Mapping[str, bytes]) -> Acces
     return Access(f"s3a://{run.bucket.name}", settings, RemoteBucket(run.remote.endpoint, run.bucket.name), run.bucket)
 
 
-def goosefs(run: Run, cache: CacheConfig, files: Mapping[str, bytes]) -> Access:
+def goosefs(kind: type[GooseFs], run: Run, cache: CacheConfig, files: Mapping[str, bytes]) -> Access:
     run.bucket.put_many(files)
-    system = GooseFs(run, cache)
+    system = kind(run, cache)
     system.start()
     return _access(system, run.bucket, system.client(Work.FUSE_READ).servers)
 
@@ -114,4 +123,5 @@ class Setup:
 
 BASELINE = "No-cache"
 PEERS = {"Alluxio": Setup(alluxio, Alluxio.install), "JuiceFS": Setup(juicefs, JuiceFsOnRedis.install)}
-SYSTEMS = {GooseFs.name: Setup(goosefs), BASELINE: Setup(no_cache), **PEERS}
+OUR_SETUPS = {kind.name: Setup(functools.partial(goosefs, kind)) for kind in (GooseFs, AcceleratedGooseFs)}
+SYSTEMS = {**OUR_SETUPS, BASELINE: Setup(no_cache), **PEERS}
