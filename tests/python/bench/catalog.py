@@ -20,7 +20,7 @@ class Part:
 
 PARTS = {
     "peers": Part("Alluxio, JuiceFS, MinIO and rclone beside GooseFS; 40 minutes", needs=["peers", "hadoop"]),
-    "day": Part("Mixed work in a full cache, beside no cache and peers; 27 minutes", needs=["peers", "hadoop"]),
+    "day": Part("Mixed work in a full cache, beside no cache and peers; 100 minutes", needs=["peers", "hadoop"]),
     "models": Part("Cold loads of a model file, against a parallel download"),
     "checkpoints": Part("Checkpoints on a mount, against a direct upload", needs=["hadoop"]),
     "changes": Part("Store requests and time of small writes, renames and deletes; 2 minutes"),
@@ -36,6 +36,7 @@ PARTS = {
     "disk": Part("Reads of a data set that is larger than the page cache, against fio"),
     "fuse": Part("Reads through a mount against a local file and rclone, and its memory; 4 minutes"),
     "one-command": Part("`goosefs mount`: the first byte against rclone, idle memory, and time to an error; 1 minute"),
+    "mounts": Part("Everyday work on `goosefs mount`, beside other mounts of a bucket; 20 minutes", needs=["s3fs"]),
     "networks": Part("`goosefs mount` on slow, wide, late and throttled networks; 25 minutes", needs=["s3fs"]),
     "jobs": Part("Load jobs against rclone, their memory, and their effect on warm reads; 4 minutes"),
     "security": Part("The cost of TLS, authentication, ACLs and the audit log; 2 minutes"),

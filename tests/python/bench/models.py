@@ -6,6 +6,7 @@ import random
 import statistics
 import zlib
 from collections.abc import Callable, Iterator
+from pathlib import Path
 
 from bench import harness
 from bench.driver import MIB
@@ -37,20 +38,21 @@ def load_mapped(run: Run, seed: int) -> tuple[float, list[int]]:
     return read_mapped(run, run.cluster(CACHE), seed)
 
 
+def touch_tensors(path: Path, tensor_bytes: int, seed: int) -> mmap.mmap:
+    """Maps a file, and reads its tensors in shuffled order."""
+    with open(path, "rb") as file:
+        model = mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ)
+    starts = list(range(0, len(model), tensor_bytes))
+    random.Random(seed).shuffle(starts)
+    for start in starts:
+        model.seek(start)
+        model.read(tensor_bytes)
+    return model
+
+
 def read_mapped(run: Run, cluster: Cluster, seed: int) -> tuple[float, list[int]]:
     mount = run.cleanup.enter_context(Mount(cluster))
-
-    def touch_tensors() -> mmap.mmap:
-        with open(mount / "model", "rb") as file:
-            model = run.cleanup.enter_context(mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ))
-        starts = list(range(0, len(model), TENSOR_BYTES))
-        random.Random(seed).shuffle(starts)
-        for start in starts:
-            model.seek(start)
-            model.read(TENSOR_BYTES)
-        return model
-
-    seconds, model = timed(touch_tensors)
+    seconds, model = timed(lambda: run.cleanup.enter_context(touch_tensors(mount / "model", TENSOR_BYTES, seed)))
     return seconds, checksums(model)
 
 

@@ -11,35 +11,37 @@ import dataclasses
 import functools
 import os
 import random
-import shutil
 import statistics
 import subprocess
 import time
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
-from bench import daemon, harness
+from bench import harness
+from bench.bucket_mounts import System, mount_goosefs, mount_s3fs
+from bench.driver import MIB
 from bench.harness import Figure, Run, Traffic, timed
-from fuse.account import Account
+from bench.mount_work import (
+    SMALL_FILE_BYTES,
+    epoch,
+    epoch_keys,
+    execute,
+    local_file,
+    put_small_files,
+    verify_and_delete,
+)
+from bench.rounds import in_turn
 from launcher import eventually
-from stores.s3 import ACCESS_KEY, REGION, SECRET_KEY
 
-MIB = 1 << 20
 OLD_BINARY = "GOOSEFS_OLD_BIN"
 OFFICE_BYTES_PER_S = 10_000_000 / 8
 THROTTLED_REQUESTS_PER_S = 200
-SMALL_FILE_BYTES = 32 << 10
 LISTED_FILES = 20
 # The shares of an upload after which a directory is listed.
 LISTING_POINTS = (0.1, 0.4, 0.7)
-EPOCH_PROCESSES = 4
-EPOCH_DIRECTORIES = 24
 # Requests that follow the work within this time count towards it.
 SETTLE_SECONDS = 1
 WAIT_SECONDS = 300
-
-# Mounts the run's bucket, and returns the mount point.
-System = Callable[[Run], Path]
 
 
 @dataclasses.dataclass(frozen=True)
@@ -74,29 +76,6 @@ class Samples:
         return f"{self.seconds:.2f} s, {self.requests:.0f} requests, {megabytes:.1f} MB, {connections} connections"
 
 
-def mount_goosefs(run: Run, binary: str | None = None) -> Path:
-    account = run.cleanup.enter_context(contextlib.closing(Account(run.directory / "home", run.remote.endpoint)))
-    if binary:
-        link = account.home / "bin/goosefs"
-        link.unlink()
-        link.symlink_to(os.path.abspath(binary))
-    return account.mount(f"s3://{run.bucket.name}").path
-
-
-def mount_s3fs(run: Run) -> Path:
-    if not (program := shutil.which("s3fs")):
-        raise daemon.StartError("s3fs is not installed; run `./x prepare s3fs`")
-    keys = run.directory / "keys"
-    keys.touch(0o600)
-    keys.write_text(f"{ACCESS_KEY}:{SECRET_KEY}\n")
-    cache = run.directory / "cache"
-    cache.mkdir()
-    options = f"url={run.remote.endpoint},endpoint={REGION},passwd_file={keys},use_path_request_style,use_cache={cache}"
-    path = run.directory / "mnt"
-    daemon.mount(run, [program, run.bucket.name, path, "-f", "-o", options], path, {"HOME": str(run.directory)})
-    return path
-
-
 def compare(run: Run, work: Work, baselines: Mapping[str, System]) -> dict[str, Samples]:
     """Measures `work` on GooseFS and on the baselines that are selected."""
     selected = harness.selected_systems({name: name for name in ["goosefs", "s3fs", "previous"]})
@@ -104,7 +83,7 @@ def compare(run: Run, work: Work, baselines: Mapping[str, System]) -> dict[str, 
     systems |= {name: system for name, system in baselines.items() if name in selected}
     results = {name: Samples() for name in systems}
     for number in range(run.rounds):
-        for name in reversed(systems) if number % 2 else systems:
+        for name in in_turn(systems, number):
             with contextlib.ExitStack() as cleanup:
                 branch = run.branch(cleanup)
                 mount_point = systems[name](branch)
@@ -118,33 +97,6 @@ def measure(run: Run, work: Callable[[], object]) -> Sample:
     seconds = timed(work)[0]
     time.sleep(SETTLE_SECONDS)
     return Sample(seconds, run.remote.take_traffic())
-
-
-def execute(*command: str | Path) -> None:
-    subprocess.run(command, stdout=subprocess.DEVNULL, check=True)
-
-
-def local_file(run: Run, mebibytes: int) -> Path:
-    """Creates a file in which every MiB differs."""
-    path = run.directory / "source"
-    block = random.Random(0).randbytes(MIB - 8)
-    with open(path, "wb") as file:
-        file.writelines(number.to_bytes(8, "big") + block for number in range(mebibytes))
-    return path
-
-
-def put_small_files(run: Run, keys: list[str]) -> dict[str, bytes]:
-    files = {key: random.Random(key).randbytes(SMALL_FILE_BYTES) for key in keys}
-    run.bucket.put_many(files)
-    return files
-
-
-def verify_and_delete(run: Run, key: str, source: Path) -> None:
-    body = run.bucket.client.get_object(Bucket=run.bucket.name, Key=key)["Body"]
-    with open(source, "rb") as file:
-        assert all(chunk == file.read(len(chunk)) for chunk in body.iter_chunks(MIB)), f"{key} has other bytes"
-        assert not file.read(1), f"{key} is too short"
-    run.bucket.delete(key)
 
 
 def cold_read(run: Run, mebibytes: int) -> Work:
@@ -332,19 +284,11 @@ def standard_write(run: Run) -> Iterator[Figure]:
 
 def standard_epoch(run: Run) -> Iterator[Figure]:
     """Four processes read their shares of the shuffled files. They know the names, and list nothing."""
-    keys = [f"{number % EPOCH_DIRECTORIES}/{number}" for number in range(run.scaled(1200))]
+    keys = epoch_keys(run)
     files = put_small_files(run, keys)
-    random.Random(0).shuffle(keys)
-
-    def epoch(mount_point: Path) -> None:
-        paths = [str(mount_point / key) for key in keys]
-        with contextlib.ExitStack() as cleanup:
-            commands = [["cat", os.devnull, *paths[first::EPOCH_PROCESSES]] for first in range(EPOCH_PROCESSES)]
-            readers = [cleanup.enter_context(harness.child(command, subprocess.DEVNULL)) for command in commands]
-            assert all(reader.wait() == 0 for reader in readers), "a reader failed"
 
     def work(branch: Run, mount_point: Path) -> Sample:
-        sample = measure(branch, lambda: epoch(mount_point))
+        sample = measure(branch, lambda: epoch(mount_point, keys))
         assert all((mount_point / key).read_bytes() == data for key, data in files.items())
         return sample
 
