@@ -278,3 +278,15 @@ def test_the_doctor_reports_a_store_that_lists_but_refuses_reads(user, uri, prox
     assert "Nothing is wrong" in user.cli("doctor", "mnt")
     with proxy.refuse("GetObject"):
         assert "refuses a read" in user.cli("doctor", "mnt")
+
+
+def test_the_doctor_reports_one_refused_object_until_it_is_readable(user, uri, bucket, proxy):
+    # The doctor's sample is the smallest object.
+    bucket.put("prefix/secret/f", bytes(1000))
+    mount = user.mount(uri)
+    with proxy.refuse("GetObject", "prefix/secret/f"):
+        assert "Nothing is wrong" in user.cli("doctor", "mnt")
+        with pytest.raises(OSError):
+            (mount / "secret/f").read_bytes()
+        assert "secret/f" in user.cli("doctor", "mnt")
+    assert "Nothing is wrong" in user.cli("doctor", "mnt")

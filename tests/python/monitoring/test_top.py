@@ -59,6 +59,24 @@ def test_every_access_path_is_counted_for_its_user_and_users_see_only_themselves
         assert "by-official" not in get(cluster.ports[port], "/metrics/prometheus")
 
 
+def test_small_cold_ranges_count_all_bytes_that_the_store_has_sent_once(cluster, bucket, proxy):
+    data = DATA * 16
+    bucket.put("sparse/f", data)
+    official = cluster.client()
+    proxy.clear()
+    for offset in range(0, 12 * MIB, 2 * MIB):
+        assert official.read_range("/data/sparse/f", offset, 4096) == data[:4096]
+
+    def sent_bytes():
+        return sum(request.response_bytes for request in proxy.requests("GetObject"))
+
+    eventually(lambda: sources(await_row(cluster, "/data/sparse", 0)) == {"storeBytes": sent_bytes()})
+    assert sent_bytes() > 6 * 4096
+    assert official.read_file("/data/sparse/f") == data
+    row = await_row(cluster, "/data/sparse", len(data))
+    assert row["storeBytes"] + row["prefetchedBytes"] == sent_bytes() == len(data)
+
+
 def test_a_batch_over_many_small_directories_appears_as_their_tree(cluster, native, bucket):
     files = {f"images/{number}/f": b"x" * 100 for number in range(200)}
     bucket.put_many(files)

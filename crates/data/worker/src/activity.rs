@@ -4,6 +4,7 @@
 
 mod saturation;
 
+use crate::master_client::resolve::ResolvedFile;
 use crate::metrics::Metrics;
 use crate::sharded::Sharded;
 use crate::under_store::mounts::Mounts;
@@ -12,7 +13,7 @@ use proto::convert;
 use saturation::SaturationMonitor;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use types::{Activity, ActivityTable, GfsPath};
+use types::{Activity, ActivityTable, GfsPath, Principal};
 
 static THREAD_COUNT: AtomicU64 = AtomicU64::new(0);
 
@@ -24,6 +25,19 @@ pub struct ActivityRecorder {
     is_enabled: bool,
     tables: Sharded<ActivityTable>,
     saturation: SaturationMonitor,
+}
+
+/// A client whose read has started a fetch. All bytes of the fetch count for it, although it may need only a few.
+pub struct Requester {
+    pub recorder: Arc<ActivityRecorder>,
+    pub caller: Arc<Principal>,
+    pub file: Arc<ResolvedFile>,
+}
+
+impl Requester {
+    pub fn record_fetched(&self, store_bytes: u64) {
+        self.recorder.record(&self.caller.user, &self.file.directory, Activity { store_bytes, ..Activity::default() });
+    }
 }
 
 impl ActivityRecorder {

@@ -57,6 +57,7 @@ pub use prefetch_budget::PrefetchBudget;
 pub use report::{Change, DirectoryReport, Report};
 pub use sidecar::Origin;
 pub use stream::BlockStream;
+pub use table::Unread;
 pub use throttle::RateLimit;
 
 use crate::budget::Budget;

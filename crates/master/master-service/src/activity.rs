@@ -54,7 +54,7 @@ pub(crate) fn report(
             .map(|row| named(row.directory.as_str(), row.activity))
             .collect(),
         users: users.rows().iter().take(ROWS_MAX).map(|row| named(&row.user, row.activity)).collect(),
-        diagnoses: diagnosis::diagnose(shared, &history, &services.savings.ledger)?,
+        diagnoses: diagnosis::diagnose(shared, &history, &services.savings.ledger, estimates)?,
         hit_ratios: estimates.into_iter().flat_map(hit_ratios).collect(),
     })
 }

@@ -4,7 +4,7 @@
 //! read, and a read uses those up before it has any hit. Every fetched byte is therefore one miss at most, whether it
 //! was fetched on demand, prefetched or loaded, and however many readers waited for it.
 
-use super::{BlockStore, Lease};
+use super::{BlockStore, Lease, Unread};
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 use tier::{AccessEvent, AccessKind, Class};
@@ -16,12 +16,12 @@ const REPEATED_HINTS_DIVISOR: u64 = 50;
 
 impl BlockStore {
     /// Counts bytes of a block that have arrived from its under store. Call it before any reader can receive them.
-    pub fn count_fetched(&self, block: BlockId, bytes: u64) {
-        self.inner.blocks.add_unread(block, bytes);
+    pub fn count_fetched(&self, block: BlockId, fetched: Unread) {
+        self.inner.blocks.add_unread(block, fetched);
     }
 
-    /// Counts `bytes` as read, and returns how many of them were no hits. Returns `None` if the block is not cached.
-    pub fn count_read(&self, block: BlockId, bytes: u64) -> Option<u64> {
+    /// Counts `bytes` as read, and returns those that were no hits. Returns `None` if the block is not cached.
+    pub fn count_read(&self, block: BlockId, bytes: u64) -> Option<Unread> {
         self.inner.blocks.take_unread(block, bytes)
     }
 

@@ -52,7 +52,15 @@ struct Shard {
     uses: HashMap<BlockId, Uses>,
     events: Vec<BufferedEvent>,
     /// The fetched bytes of each block that no reader has received, if there are any.
-    unread_bytes: DenseMap<BlockId, u64>,
+    unread: DenseMap<BlockId, Unread>,
+}
+
+/// Bytes that the under store has sent, and that no reader has received before.
+#[derive(Clone, Copy, Default)]
+pub struct Unread {
+    pub bytes: u64,
+    /// The part that a client's activity already includes, because its read has started their fetch.
+    pub attributed_bytes: u64,
 }
 
 #[derive(Clone, Copy)]
@@ -214,36 +222,40 @@ impl BlockTable {
         }
         if shard.events.len() < BUFFERED_EVENTS_MAX {
             self.mark_used(&shard, event.block);
-            let unread_bytes = shard.unread_bytes.get(&event.block).copied().unwrap_or(0);
+            let unread_bytes = shard.unread.get(&event.block).map_or(0, |unread| unread.bytes);
             let sequence = self.next_sequence.fetch_add(1, SeqCst);
             shard.events.push(BufferedEvent { event: AccessEvent { unread_bytes, ..event }, sequence });
         }
     }
 
-    pub fn add_unread(&self, block: BlockId, bytes: u64) {
+    pub fn add_unread(&self, block: BlockId, added: Unread) {
         let mut shard = self.shard(block);
         if shard.committed(block).is_some() {
-            let earlier_bytes = shard.unread_bytes.get(&block).copied().unwrap_or(0);
-            shard.unread_bytes.insert(block, earlier_bytes + bytes);
+            let mut unread = shard.unread.get(&block).copied().unwrap_or_default();
+            unread.bytes += added.bytes;
+            unread.attributed_bytes += added.attributed_bytes;
+            shard.unread.insert(block, unread);
         }
     }
 
     /// Subtracts up to `bytes` from the unread bytes of a leased block, and returns the amount. Returns `None` if the
     /// block is gone.
-    pub fn take_unread(&self, block: BlockId, bytes: u64) -> Option<u64> {
+    pub fn take_unread(&self, block: BlockId, bytes: u64) -> Option<Unread> {
         let mut shard = self.shard(block);
-        match shard.unread_bytes.get_mut(&block) {
-            Some(unread_bytes) if *unread_bytes > bytes => {
-                *unread_bytes -= bytes;
-                Some(bytes)
+        match shard.unread.get_mut(&block) {
+            Some(unread) if unread.bytes > bytes => {
+                let attributed_bytes = unread.attributed_bytes.min(bytes);
+                unread.bytes -= bytes;
+                unread.attributed_bytes -= attributed_bytes;
+                Some(Unread { bytes, attributed_bytes })
             }
-            Some(_) => shard.unread_bytes.remove(&block),
-            None => shard.active.contains_key(&block).then_some(0),
+            Some(_) => shard.unread.remove(&block),
+            None => shard.active.contains_key(&block).then(Unread::default),
         }
     }
 
     pub fn unread(&self, block: BlockId) -> u64 {
-        self.shard(block).unread_bytes.get(&block).copied().unwrap_or(0)
+        self.shard(block).unread.get(&block).map_or(0, |unread| unread.bytes)
     }
 
     /// Takes the buffered uses, oldest first. Needs the state lock, as do all the following methods.
@@ -277,7 +289,7 @@ impl BlockTable {
         let mut shard = self.shard(block);
         shard.unload(block);
         shard.uses.remove(&block);
-        shard.unread_bytes.remove(&block);
+        shard.unread.remove(&block);
         shard.stored.remove(&block).map(|stored| stored.copy)
     }
 

@@ -4,6 +4,9 @@
 
 use super::BlockRead;
 use super::stats::CacheOutcome;
+use crate::activity::Requester;
+use crate::block_store::Unread;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use types::{Activity, RateKind};
@@ -23,8 +26,18 @@ impl BlockRead {
         }
     }
 
-    /// Records a chunk of `bytes`, of which the under store had to send `missed_bytes`.
-    pub(super) fn record_chunk(&self, bytes: u64, missed_bytes: u64, outcome: CacheOutcome, waited: Duration) {
+    /// Returns the client to whom a fetch is attributed if this read starts it.
+    pub(super) fn requester(&self) -> Option<Requester> {
+        self.is_for_client().then(|| Requester {
+            recorder: Arc::clone(&self.reads.activity),
+            caller: Arc::clone(&self.caller),
+            file: Arc::clone(&self.file),
+        })
+    }
+
+    /// Records a chunk of `bytes`, of which the under store had to send `missed`.
+    pub(super) fn record_chunk(&self, bytes: u64, missed: Unread, outcome: CacheOutcome, waited: Duration) {
+        let missed_bytes = missed.bytes - missed.attributed_bytes;
         let source = match outcome {
             CacheOutcome::Hit => Activity {
                 prefetched_bytes: missed_bytes,
@@ -38,7 +51,7 @@ impl BlockRead {
         };
         self.record(Activity {
             reads: u64::from(!self.has_returned_bytes()),
-            cache_bytes: bytes - missed_bytes,
+            cache_bytes: bytes - missed.bytes,
             ..source
         });
     }

@@ -109,6 +109,8 @@ impl BlockRead {
             readahead_end: if should_cache { readahead_end } else { demand_end },
             lease: self.lease.clone().filter(|_| should_cache),
             is_load: self.spec.is_load,
+            // Only a cached block can remember which bytes were attributed. Other fetches are as long as their read.
+            requester: self.requester().filter(|_| should_cache && self.lease.is_some()),
         };
         match self.reads.fetcher.attach(request)? {
             Attached::Subscribed(subscription) => {

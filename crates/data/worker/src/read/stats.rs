@@ -1,6 +1,7 @@
 //! Counts a read in the metrics, in its namespace's statistics and in the cache advisor.
 
 use super::{BlockRead, Source};
+use crate::block_store::Unread;
 use crate::hot::SentChunk;
 use crate::metrics::Metrics;
 use crate::metrics::namespaces::{Backing, NamespaceStats};
@@ -69,8 +70,9 @@ impl BlockRead {
         let counter = if is_hit { &metrics.read_cached_bytes } else { &metrics.read_store_bytes };
         counter.inc_by(bytes);
         if self.is_for_client() {
-            let missed_bytes = self.lease.as_ref().and_then(|lease| self.reads.store.count_read(lease.id(), bytes));
-            let missed_bytes = missed_bytes.unwrap_or(if is_hit { 0 } else { bytes });
+            let missed = self.lease.as_ref().and_then(|lease| self.reads.store.count_read(lease.id(), bytes));
+            let missed = missed.unwrap_or(Unread { bytes: if is_hit { 0 } else { bytes }, attributed_bytes: 0 });
+            let missed_bytes = missed.bytes;
             self.stats.missed_bytes += missed_bytes;
             self.stats.namespace.count_bytes(bytes, missed_bytes, self.backing());
             if is_hit && missed_bytes > 0 {
@@ -78,7 +80,7 @@ impl BlockRead {
             }
             self.stats.is_last_chunk_hit = missed_bytes <= bytes / 2;
             if let Some(since) = self.stats.waiting_since.take() {
-                self.record_chunk(bytes, missed_bytes, outcome, since.elapsed());
+                self.record_chunk(bytes, missed, outcome, since.elapsed());
             }
         }
         if !self.has_returned_bytes() {

@@ -56,14 +56,16 @@ impl LeaseHolder for LeasedBlock {
         if bytes == 0 {
             return;
         }
-        let missed_bytes = self.reads.store.count_read(self.lease.id(), bytes).unwrap_or(0);
+        let missed = self.reads.store.count_read(self.lease.id(), bytes).unwrap_or_default();
+        let missed_bytes = missed.bytes;
         self.missed_bytes += missed_bytes;
         self.reads.metrics.read_prefetched_bytes.inc_by(missed_bytes);
         self.stats.count_bytes(bytes, missed_bytes, self.backing);
         self.stats.count_reads(reads, missed_bytes == 0, self.backing);
         self.stats.usage.add(Usage { short_circuit_bytes: bytes, ..Usage::default() });
         let cache_bytes = bytes - missed_bytes;
-        let activity = Activity { reads, cache_bytes, prefetched_bytes: missed_bytes, ..Activity::default() };
+        let prefetched_bytes = missed_bytes - missed.attributed_bytes;
+        let activity = Activity { reads, cache_bytes, prefetched_bytes, ..Activity::default() };
         self.reads.activity.record(&self.user, &self.directory, activity);
     }
 

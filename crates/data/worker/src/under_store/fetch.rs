@@ -19,6 +19,7 @@ pub use pattern::{FileLayout, ISOLATED_PIECES, MISS_PIECES};
 pub use shared::{Received, Subscription, UNREAD_PIECES_MAX};
 pub use window::{RANGE_BYTES, Window, Windows};
 
+use crate::activity::Requester;
 use crate::block_store::{BlockStore, Lease, Origin};
 use crate::budget::Budget;
 use crate::error::WorkerError;
@@ -64,6 +65,7 @@ pub struct FetchRequest {
     pub lease: Option<Arc<Lease>>,
     /// The fetch waits for a slow disk instead of bypassing the cache.
     pub is_load: bool,
+    pub requester: Option<Requester>,
 }
 
 /// The result of [`Fetcher::attach`].
@@ -192,8 +194,8 @@ impl Fetcher {
         if may_merge && let Some(fetch) = running.iter().find(|fetch| fetch.try_extend(&pieces, detached_end, origin)) {
             return Ok(Attached::Subscribed(fetch.subscribe(piece)));
         }
-        let FetchRequest { origin, block_range, lease, is_load, .. } = request;
-        let plan = FetchPlan { block, origin, key, block_range, lease, may_merge, is_load };
+        let FetchRequest { origin, block_range, lease, is_load, requester, .. } = request;
+        let plan = FetchPlan { block, origin, key, block_range, lease, may_merge, is_load, requester };
         let fetch = SharedFetch::new(pieces, detached_end, plan.origin.clone(), plan.cache_mode(), plan.priority());
         if !is_prefetch && !is_load {
             fetch.priority.raise(Priority::Reader);
@@ -220,8 +222,8 @@ impl Fetcher {
             pieces.start = pieces.clone().find(is_missing)?;
             pieces.end = pieces.clone().skip(1).find(|piece| !is_missing(piece)).unwrap_or(pieces.end);
         }
-        let plan =
-            FetchPlan { block, origin, key, block_range: file.range_of(block), lease, may_merge: false, is_load };
+        let block_range = file.range_of(block);
+        let plan = FetchPlan { block, origin, key, block_range, lease, may_merge: false, is_load, requester: None };
         let fetch =
             SharedFetch::new(pieces.clone(), pieces.start, plan.origin.clone(), plan.cache_mode(), plan.priority());
         let subscription = self.start(table, fetch.with_reservation(reservation), plan, pieces.start);
@@ -327,6 +329,7 @@ impl Fetcher {
             readahead_end: pieces.end,
             lease: Some(Arc::new(lease)),
             is_load: false,
+            requester: None,
         };
         match self.attach(request) {
             Ok(Attached::Subscribed(subscription)) => Some(subscription),

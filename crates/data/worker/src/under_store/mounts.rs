@@ -41,6 +41,8 @@ pub struct Mounted {
     pub(super) info: Arc<MountInfo>,
     /// When a local store was last compared with the leader's.
     compared_at: Arc<Mutex<Option<Monotonic>>>,
+    /// The object whose read the store has refused last.
+    refused_key: Arc<Mutex<Option<Key>>>,
     fetched_at: Monotonic,
     /// The value of [`Mounts::generation`] before the settings were fetched.
     generation: u64,
@@ -221,6 +223,7 @@ impl Mounts {
             reachability,
             info: Arc::new(info),
             compared_at: Arc::default(),
+            refused_key: Arc::default(),
             fetched_at: now,
             generation,
         };

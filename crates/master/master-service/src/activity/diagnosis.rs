@@ -38,7 +38,13 @@ struct Workload<'a> {
     rows: Vec<&'a ActivityRow>,
 }
 
-pub(super) fn diagnose(shared: &Shared, history: &Interval, ledger: &Ledger) -> Result<Vec<Diagnosis>, Error> {
+/// `estimates` are those of the whole cluster.
+pub(super) fn diagnose(
+    shared: &Shared,
+    history: &Interval,
+    ledger: &Ledger,
+    estimates: Option<Advice>,
+) -> Result<Vec<Diagnosis>, Error> {
     let rows = history.table.rows();
     if rows.is_empty() {
         return Ok(Vec::new());
@@ -47,10 +53,9 @@ pub(super) fn diagnose(shared: &Shared, history: &Interval, ledger: &Ledger) -> 
     let mut diagnoses = Vec::new();
     let total = history.table.total();
     for zone in caches(shared) {
-        let estimates = ledger.advice_in(shared, zone.as_deref());
+        let estimates = if zone.is_some() { ledger.advice_in(shared, zone.as_deref()) } else { estimates };
         diagnoses.extend(estimates.and_then(|estimates| small_cache(&total, estimates, zone.as_deref())));
     }
-    let estimates = ledger.advice(shared);
     diagnoses.extend(saturated_worker(shared, history));
     for workload in workloads(&rows, &mounts) {
         let throttling = history.stores.get(&workload.mount.id).and_then(|load| workload.throttling(load));

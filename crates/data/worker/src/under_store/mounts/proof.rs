@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 use types::{ErrorKind, MountId, Reason};
-use ufs::{Marker, UfsError, UnderStore};
+use ufs::{Key, Marker, UfsError};
 
 /// How long writes rely on one comparison with the leader.
 const COMPARISON_TTL: Duration = Duration::from_secs(30);
@@ -45,6 +45,13 @@ impl Mounts {
         }
     }
 
+    /// Remembers an object for [`Mounts::prove`] to try again. A policy or an encryption key may deny only some objects.
+    pub fn record_refused_read(&self, mount: MountId, key: &Key) {
+        if let Some(mounted) = self.open.lock().get(&mount) {
+            *mounted.refused_key.lock() = Some(key.clone());
+        }
+    }
+
     /// Lists a store, reads a byte of a bucket, and compares a writable local store with that of every master.
     pub async fn prove(&self, mount: MountId) -> ProveStoreResponse {
         let mut response = ProveStoreResponse::default();
@@ -55,7 +62,7 @@ impl Mounts {
                 return response;
             }
         };
-        if let Ok(Some(refusal)) = timeout(STORE_TIMEOUT, refused_read(&*mounted.direct)).await {
+        if let Ok(Some(refusal)) = timeout(STORE_TIMEOUT, refused_read(&mounted)).await {
             // A policy may deny just this object, so the refusal does not prove a problem.
             response.warnings.push(format!(
                 "the store can be listed, but refuses a read; check the permissions to get and to decrypt: {refusal}"
@@ -106,9 +113,18 @@ impl Mounts {
     }
 }
 
-/// Reads one byte of an object, and returns the error if the store denies that.
-async fn refused_read(store: &dyn UnderStore) -> Option<UfsError> {
+/// Reads one byte of the object that was refused last, and one of a sample. Returns the error if the store denies that.
+async fn refused_read(mounted: &Mounted) -> Option<UfsError> {
+    let store = &*mounted.direct;
+    let refusal =
+        async |key: &Key| store.read(key, 0..1, None).await.err().filter(|error| error.reason() == Reason::StoreDenied);
+    let refused_key = mounted.refused_key.lock().clone();
+    if let Some(key) = refused_key
+        && let Some(error) = refusal(&key).await
+    {
+        return Some(error);
+    }
     store.as_object_store()?;
     let file = ufs::sample_files(store).await.ok()?.pop()?;
-    store.read(&file.key, 0..1, None).await.err().filter(|error| error.reason() == Reason::StoreDenied)
+    refusal(&file.key).await
 }

@@ -3,7 +3,8 @@
 mod preview;
 
 use super::{CHUNK_PIECES_MAX, CacheMode, SharedFetch, State};
-use crate::block_store::{Lease, Origin};
+use crate::activity::Requester;
+use crate::block_store::{Lease, Origin, Unread};
 use crate::error::WorkerError;
 use crate::under_store::fetch::Inner;
 use crate::under_store::fetch::verify::RangeCheck;
@@ -16,7 +17,7 @@ use std::time::Duration;
 use tier::PIECE_BYTES;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, timeout};
-use types::{BlockId, RateKind};
+use types::{BlockId, RateKind, Reason};
 use ufs::{Failure, Key, Layered, Priority, ReadStream, UfsError, Verb};
 
 /// Maximum concurrent cache writes of one fetch.
@@ -37,6 +38,7 @@ pub struct FetchPlan {
     pub may_merge: bool,
     /// The fetch waits for a slow disk instead of bypassing the cache.
     pub is_load: bool,
+    pub requester: Option<Requester>,
 }
 
 impl FetchPlan {
@@ -47,6 +49,15 @@ impl FetchPlan {
     /// Returns the priority that the fetch has while no reader waits for it.
     pub fn priority(&self) -> Priority {
         if self.is_load { Priority::Bulk } else { Priority::Prefetch }
+    }
+
+    fn count_fetched(&self, inner: &Inner, bytes: u64) {
+        let mut fetched = Unread { bytes, attributed_bytes: 0 };
+        if let Some(requester) = &self.requester {
+            requester.record_fetched(bytes);
+            fetched.attributed_bytes = bytes;
+        }
+        inner.store.count_fetched(self.block, fetched);
     }
 
     /// Returns the offset of a piece within the object, limited to the end of the block.
@@ -175,7 +186,7 @@ async fn download(inner: &Inner, fetch: &SharedFetch, plan: &FetchPlan) -> Resul
         }
         inner.metrics.fetch_bytes.inc_by(chunk_bytes);
         namespace_stats.record_store_bytes(chunk_bytes);
-        inner.store.count_fetched(plan.block, chunk_bytes);
+        plan.count_fetched(inner, chunk_bytes);
         let data = buffer.freeze(filled);
         if let Some(check) = &mut body.check {
             check.record(&data, to_error)?;
@@ -245,6 +256,9 @@ async fn final_range(inner: &Inner, fetch: &SharedFetch, plan: &FetchPlan) -> Ra
 /// Converts an error of the under store. If the object has changed or is gone, also drops the file's cached metadata
 /// and reports the change to the master.
 async fn handle_store_error(inner: &Inner, plan: &FetchPlan, error: UfsError) -> WorkerError {
+    if error.reason() == Reason::StoreDenied {
+        inner.mounts.record_refused_read(plan.origin.mount, &plan.key);
+    }
     if !error.is_changed() && !error.is_not_found() {
         return WorkerError::Store { block: plan.block, source: error };
     }
