@@ -218,6 +218,7 @@ impl Advisor {
                 self.simulate(&access);
             }
             self.counts.fill(Counts::new(&self.simulation));
+            self.simulations().for_each(Simulation::drop_head_starts);
         }
         if self.capacity != capacity {
             self.capacity = capacity;
@@ -390,6 +391,15 @@ impl Simulation {
     fn wider(&self, capacity: CacheCapacity) -> Option<Simulation> {
         let configurations = self.caches.iter().map(|cache| cache.configuration);
         Some(Simulation::new(self.sample.wider()?, configurations, capacity))
+    }
+
+    /// Drops the blocks that only the larger caches have kept. An enlarged real cache must fetch those once, which does
+    /// not show that it is still too small.
+    fn drop_head_starts(&mut self) {
+        let (current, others) = self.caches.split_first_mut().expect("the first cache stands for the real one");
+        for larger in others.iter_mut().filter(|cache| cache.configuration.capacity_percent > 100) {
+            larger.keep_only_blocks_of(current);
+        }
     }
 
     /// Returns the number of blocks in all shadow caches.

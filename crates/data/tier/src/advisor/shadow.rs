@@ -157,6 +157,11 @@ impl ShadowCache {
         }
     }
 
+    pub fn keep_only_blocks_of(&mut self, other: &ShadowCache) {
+        let surplus: Vec<_> = self.blocks.keys().copied().filter(|block| !other.blocks.contains_key(block)).collect();
+        surplus.into_iter().for_each(|block| self.remove(block));
+    }
+
     pub fn halve_sample_rate(&mut self, sample: &Sample) {
         let unsampled: Vec<_> = self.blocks.keys().copied().filter(|block| !sample.contains(*block)).collect();
         unsampled.into_iter().for_each(|block| self.remove(block));

@@ -116,6 +116,22 @@ fn another_column_of_a_cached_block_is_no_hit_at_any_capacity() {
 }
 
 #[test]
+fn the_refill_of_an_enlarged_cache_is_no_reason_to_enlarge_it_again() {
+    let capacity =
+        |blocks| CacheCapacity { capacity_bytes: blocks * BLOCK_BYTES, kept_bytes: 0, watermarks: Watermarks::FULL };
+    let settings = Settings { eviction: tier::Eviction::Lru, ..Settings::default() };
+    let mut advisor = Advisor::new(&settings, capacity(64));
+    let read =
+        |advisor: &mut Advisor, number, kind| advisor.record(AccessEvent::whole(block(number), kind, BLOCK_BYTES));
+    (0..300).for_each(|number| read(&mut advisor, number % 100, AccessKind::Missed));
+    advisor.resize(capacity(128));
+    (0..36).for_each(|number| read(&mut advisor, number, AccessKind::Missed));
+    (36..200).for_each(|number| read(&mut advisor, number % 100, AccessKind::Found));
+    let report = advisor.estimates();
+    assert!(report.estimates.iter().all(|estimate| estimate.hit_bytes <= report.hit_bytes), "{report:?}");
+}
+
+#[test]
 fn estimates_for_one_capacity_are_not_reported_for_another() {
     let capacity =
         |blocks| CacheCapacity { capacity_bytes: blocks * BLOCK_BYTES, kept_bytes: 0, watermarks: Watermarks::FULL };
