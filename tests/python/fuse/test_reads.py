@@ -191,7 +191,8 @@ def test_a_listing_fetches_each_page_once_and_follows_changes(start_local, start
     for name in names:
         (tmp_path / "store/d" / name).touch()
     cluster.cli("ns", "create", "data", tmp_path / "store")
-    mount = start_mount(cluster)
+    # A page that has waited for longer than the timeout would be fetched again.
+    mount = start_mount(cluster, options="attr_timeout=600")
     with master_calls(cluster) as calls:
         assert os.listdir(mount / "d") == names
     assert calls["ListEntries"] == 4
@@ -203,6 +204,23 @@ def test_a_listing_fetches_each_page_once_and_follows_changes(start_local, start
         cluster.cli("fs", "mv", "/data/d", "/data/moved")
         cluster.cli("fs", "mkdir", "/data/d")
         assert [entry.name for entry in entries] == names[1:]
+
+
+@pytest.mark.full
+@pytest.mark.not_about_open
+def test_a_pause_in_a_listing_costs_lookups_only_for_the_names_that_the_program_has(start_local, start_mount, tmp_path):
+    names, cluster = [f"{n:0200}" for n in range(1000)], start_local()
+    (tmp_path / "store/d").mkdir(parents=True)
+    for name in names:
+        (tmp_path / "store/d" / name).touch()
+    cluster.cli("ns", "create", "data", tmp_path / "store")
+    mount = start_mount(cluster)
+    with master_calls(cluster) as calls, os.scandir(mount / "d") as entries:
+        next(entries)
+        time.sleep(1.5)
+        assert [entry.name for entry in entries if entry.stat().st_size == 0] == names[1:]
+    # One buffer of glibc has 146 of these names. The two pages that the daemon holds have 512.
+    assert calls["Lookup"] < 400, calls
 
 
 @pytest.mark.full

@@ -4,6 +4,7 @@ use crate::budget::{CHUNK_BYTES, to_usize};
 use crate::channel::{Channel, DEVICE, Message, Protocol};
 use crate::kernel::{self, Connection, Kernel, Requests};
 use crate::mount_table::resolve;
+use crate::recent_lookups::RecentLookups;
 use crate::recovery::record::Identity;
 use crate::recovery::{Kind, Records};
 use crate::spool::Spool;
@@ -133,7 +134,8 @@ fn take_over(
     let mount_kind = if protocol.capabilities & Protocol::ACLS == 0 { Kind::Mount } else { Kind::MountWithAcls };
     let (records, root) = Records::open(channel.clone(), &mut kept, root, mount_kind)?;
     let spool = Spool::new(config.spool_dir.clone(), config.spool_bytes, channel.clone());
-    let vfs = Arc::new(Vfs::new(config, fs, root, Connection::new(device, protocol), records, spool));
+    let kernel = Connection::new(device, protocol);
+    let vfs = Arc::new(Vfs::new(config, fs, root, kernel, records, spool, RecentLookups::inherited()?));
     vfs.restore(&mut kept)?;
     if let Some(identity) = identity {
         vfs.set_identity(identity);

@@ -14,7 +14,7 @@ use types::Mode;
 const WITHOUT_EFFECT: &str = "defaults auto noauto user users nouser nofail _netdev atime noatime relatime nodiratime \
                               dev nodev suid nosuid async dirsync kernel_cache auto_cache big_writes nonempty";
 
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Mount options, as listed in `docs/reference/fuse.md`. Of two conflicting options, the later one wins.
 #[derive(Clone, PartialEq, Debug, Default)]
@@ -48,6 +48,8 @@ pub struct Options {
     pub(crate) noexec: bool,
     sync: bool,
     auto_unmount: bool,
+    /// The master revokes an entry's `stable_for` by its change counter, which only [`crate::recent_lookups`] reads.
+    pub(crate) is_stability_revocable: bool,
 }
 
 impl FromStr for Options {
@@ -135,20 +137,25 @@ impl Options {
         self.read_only
     }
 
+    /// Returns how long an entry holds without any check.
+    pub(crate) fn stable_for(&self, entry: &Entry) -> Duration {
+        if self.is_stability_revocable { Duration::ZERO } else { entry.stable_for }
+    }
+
     /// Returns how long the attributes of an entry are cached.
     pub(crate) fn attr_timeout(&self, entry: &Entry) -> Duration {
-        self.attr_timeout.unwrap_or(DEFAULT_TIMEOUT.max(entry.stable_for))
+        self.attr_timeout.unwrap_or(DEFAULT_TIMEOUT.max(self.stable_for(entry)))
     }
 
     /// Returns how long the name of an entry is cached.
     pub(crate) fn entry_timeout(&self, entry: &Entry) -> Duration {
-        let timeout = self.entry_timeout.unwrap_or(DEFAULT_TIMEOUT.max(entry.stable_for));
+        let timeout = self.entry_timeout.unwrap_or(DEFAULT_TIMEOUT.max(self.stable_for(entry)));
         if entry.is_in_table_log && !entry.status.folder {
             // Each lookup also renews the attributes.
             Duration::ZERO
         } else if entry.status.symlink.is_some() && !self.nocto {
             // The kernel follows a cached link by itself, and `open` can check only the file at the end of the path.
-            timeout.min(entry.stable_for)
+            timeout.min(self.stable_for(entry))
         } else {
             timeout
         }

@@ -49,6 +49,7 @@ use crate::metrics::Metrics;
 use crate::nodes::Nodes;
 use crate::open::Confirmations;
 use crate::process::{Caller, Processes};
+use crate::recent_lookups::RecentLookups;
 use crate::recovery::Records;
 use crate::recovery::record::{Identity, LostWritesRecord};
 use crate::spool::Spool;
@@ -86,6 +87,7 @@ pub(crate) struct Vfs {
     processes: Processes,
     memberships: permissions::Memberships,
     recent_names: cache::RecentNames,
+    recent_lookups: Option<RecentLookups>,
     open_predictor: cache::OpenPredictor,
     confirmations: Confirmations,
     reopens: reopen::Reopens,
@@ -102,13 +104,15 @@ pub(crate) struct Vfs {
 
 impl Vfs {
     pub fn new(
-        config: Config,
+        mut config: Config,
         fs: FileSystem,
         root: Entry,
         kernel: Connection,
         records: Records,
         spool: Arc<Spool>,
+        recent_lookups: Option<RecentLookups>,
     ) -> Vfs {
+        config.options.is_stability_revocable = recent_lookups.is_some();
         let budget = Budget::new(config.memory_bytes);
         let vfs = Vfs {
             nodes: Nodes::new(root, budget.node_bytes, records.epoch),
@@ -133,6 +137,7 @@ impl Vfs {
             tree_counter: TreeCounter::default(),
             lost_writes: Mutex::default(),
             moving: watch::Sender::default(),
+            recent_lookups,
             config,
             budget,
             spool,

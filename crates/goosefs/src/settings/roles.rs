@@ -93,6 +93,7 @@ pub fn master(settings: &Settings) -> Result<MasterConfig, Error> {
         backup_dir: settings.word("goosefs.master.backup.directory"),
         level_hold: if_set(settings, "goosefs.feature.level.hold", small),
         holds_store_changes: false,
+        change_counter: None,
         key_file: settings.path("goosefs.security.secret.key.file"),
         root_ufs,
         root_properties,

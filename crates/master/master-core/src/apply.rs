@@ -73,6 +73,7 @@ impl Core {
             let oldest_intent = self.namespace.intents().next().map_or(u64::MAX, |intent| intent.id.0);
             self.shared.oldest_intent.fetch_min(oldest_intent, Ordering::SeqCst);
             self.shared.state.publish(changes).map_err(|err| err.to_string())?;
+            self.shared.note_change();
             self.shared.oldest_intent.store(oldest_intent, Ordering::SeqCst);
             self.shared.groups.set_table(self.namespace.users());
             self.shared.set_counters(self.namespace.counters());

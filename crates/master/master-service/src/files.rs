@@ -282,7 +282,7 @@ impl Files {
             self.fs.check_entry(&self.fs.caller(principal), access, &status)?;
             self.fs.shared().access_tracker.record(status.spot.inode.container);
             let mut stability = Stability::new(&self.fs, fresh);
-            let stable_for_ms = stability.stable_for_ms(&status);
+            let stable_for_ms = stability.lookup_stable_for_ms(&status);
             let is_in_table_log = stability.is_in_table_log(&status);
             let uses_kms_key = !request.kms_key_id.is_empty() && self.fs.uses_kms_key(&status, &request.kms_key_id)?;
             let mut entry = Entry { stable_for_ms, is_in_table_log, uses_kms_key, ..entry(self.fs.shared(), &status) };

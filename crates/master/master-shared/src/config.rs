@@ -3,6 +3,7 @@
 pub mod prices;
 pub mod ui;
 
+use crate::change_counter::ChangeCounter;
 use prices::Prices;
 use rpc::security::{Security, Superusers};
 use std::collections::BTreeMap;
@@ -120,6 +121,8 @@ pub struct MasterConfig {
     pub level_hold: Option<u32>,
     /// Whether the master changes no store until the program that embeds it has released it.
     pub holds_store_changes: bool,
+    /// Lets the mount of the program that embeds the master reuse lookups, also in a writable namespace.
+    pub change_counter: Option<Arc<ChangeCounter>>,
 
     /// `goosefs.master.mount.table.root.ufs`. It is recorded when the namespace is created, and must not change
     /// afterwards.
@@ -297,6 +300,7 @@ impl MasterConfig {
             backup_dir: String::new(),
             level_hold: None,
             holds_store_changes: false,
+            change_counter: None,
             root_ufs: "mem://root".into(),
             root_properties: BTreeMap::new(),
             root_secrets: BTreeMap::new(),

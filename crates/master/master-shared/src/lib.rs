@@ -10,6 +10,7 @@ pub mod activity;
 pub mod admission;
 mod authority;
 mod cached_bytes;
+pub mod change_counter;
 mod cold_reads;
 mod compat;
 pub mod config;

@@ -26,6 +26,7 @@ pub use master_admin::read_journal::{JournalFilter, JournalLine, read_journal};
 pub use master_admin::repair::{RepairedMetastore, repair_metastore};
 pub use master_core as core;
 pub use master_ha::Ended;
+pub use master_shared::change_counter::ChangeCounter;
 pub use master_shared::config::prices::Prices;
 pub use master_shared::config::ui::{Doctor, DoctorFinding, ShownSetting, UiConfig};
 pub use master_shared::config::{AuditLogConfig, GroupConfig, JournalStore, MasterConfig, Metastore, ZooKeeperMode};

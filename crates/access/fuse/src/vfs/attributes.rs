@@ -9,6 +9,7 @@ use crate::nodes::inode_of;
 use crate::open::Attempt;
 use crate::opener::Opener;
 use crate::process::Caller;
+use crate::recent_lookups::RecentLookups;
 use client::FileSystem;
 use client::files::{Change, Entry, Lookup, Time};
 use fuser::{Errno, FileAttr, FileHandle, FileType, INodeNo, TimeOrNow};
@@ -141,8 +142,37 @@ impl Vfs {
             && !known.acl.has(AclScope::Access)
             && !(self.is_own_user(caller.uid) && right == Right::READ.and(Right::WRITE));
         let access = Some(right).filter(|_| !is_checked);
-        let (path, lookup) = (self.settled_path(node).await, Lookup { access, ..Lookup::default() });
-        self.entry_at(caller, &path, lookup, holds).await.map(Arc::new).map_err(inode_errno)
+        let path = self.settled_path(node).await;
+        let entry = if right == Right::READ {
+            self.recent_entry_at(caller, &path, access, holds).await
+        } else {
+            // A writer's commit needs the old generation, so the master must hold it from the start.
+            self.entry_at(caller, &path, Lookup { access, ..Lookup::default() }, holds).await
+        };
+        entry.map(Arc::new).map_err(inode_errno)
+    }
+
+    /// Like [`Vfs::entry_at`] with the default freshness, but reuses a response that the master would repeat.
+    pub(super) async fn recent_entry_at(
+        &self,
+        caller: Caller,
+        path: &GfsPath,
+        access: Option<Right>,
+        holds: bool,
+    ) -> client::files::Result<Entry> {
+        // The master checks the search permission of each user.
+        let recent = self.recent_lookups.as_ref().filter(|_| self.is_own_user(caller.uid));
+        if let Some(entry) = recent.and_then(|recent| recent.get(path, access)) {
+            return Ok(entry);
+        }
+        let sent = recent.and_then(RecentLookups::begin);
+        let entry = self.entry_at(caller, path, Lookup { access, ..Lookup::default() }, holds).await?;
+        if let Some(recent) = recent
+            && let Some(sent) = sent
+        {
+            recent.record(sent, path, access, &entry);
+        }
+        Ok(entry)
     }
 
     /// Looks a path up. If it `holds`, the generation stays readable until the session's renewals report it as open.

@@ -8,6 +8,7 @@ use super::{Attributes, Vfs};
 use crate::error::{Result, errno};
 use crate::handle::Handle;
 use crate::node::{Node, copy_missing_locations};
+use crate::options::DEFAULT_TIMEOUT;
 use crate::recovery::record::ListingRecord;
 use crate::recovery::{Change, Kind};
 use client::files::{Entry, List};
@@ -50,6 +51,7 @@ pub(super) struct Page {
     entries: VecDeque<Arc<Entry>>,
     next: Option<String>,
     requested: Instant,
+    received: Instant,
     has_locations: bool,
     /// The request for the page at `next`.
     prefetch: Option<AbortOnDropHandle<Result<Page>>>,
@@ -114,7 +116,7 @@ impl Vfs {
             state.handles > 0 && state.entry.status.file != entry.status.file
         };
         self.config.options.nocto
-            || !entry.stable_for.is_zero()
+            || !self.config.options.stable_for(entry).is_zero()
             || self.nodes.newest(entry.inode).is_some_and(is_followed)
     }
 
@@ -130,9 +132,12 @@ impl Vfs {
             }
             (listing.position.consumed, listing.position.after) = (listing.position.consumed + 1, Some(name));
         }
+        // Each entry of a page that has waited too long would cost a lookup, and those would delay the next page too.
+        let lifetime = self.config.options.attr_timeout(&handle.node.entry()).max(DEFAULT_TIMEOUT);
+        let is_recent = |page: &Page| page.received.elapsed() < lifetime;
         // An older page would bring back names that this mount has removed.
         let invalidated = handle.node.state.lock().invalidated;
-        let mut page = match listing.page.take().filter(|page| Some(page.requested) > invalidated) {
+        let mut page = match listing.page.take().filter(|page| Some(page.requested) > invalidated && is_recent(page)) {
             Some(page) => page,
             None => self.page(handle, listing.position.after.clone()).await?,
         };
@@ -150,7 +155,7 @@ impl Vfs {
                 Some(running) if !running.is_finished() => running.await.map_err(|_| Errno::EIO)??,
                 // The cause of an earlier failure may have passed.
                 finished => match OptionFuture::from(finished).await {
-                    Some(Ok(Ok(prefetched))) => prefetched,
+                    Some(Ok(Ok(prefetched))) if is_recent(&prefetched) => prefetched,
                     _ => self.page(handle, page.next).await?,
                 },
             };
@@ -176,6 +181,7 @@ impl Vfs {
             entries: page.entries.into_iter().map(Arc::new).collect(),
             next: page.next,
             requested,
+            received: Instant::now(),
             has_locations: options.locations,
             prefetch: None,
         })

@@ -32,7 +32,7 @@ impl Vfs {
         let mut path = self.cached_child_path(caller, &directory, name).await?;
         let expects_open = !self.config.options.nocto && self.open_predictor.expects_open(caller, &path);
         let requested = Instant::now();
-        let mut entry = self.entry_at(caller, &path, Lookup::default(), expects_open).await.map_err(errno);
+        let mut entry = self.recent_entry_at(caller, &path, None, expects_open).await.map_err(errno);
         let is_elsewhere = |found: &Entry| found.parent.is_some_and(|inode| inode != directory.entry().inode);
         let is_diverted = parent != INodeNo::ROOT && entry.as_ref().is_ok_and(is_elsewhere);
         let starts_retry = self.walks.note_lookup(caller, &path, is_diverted);
@@ -67,7 +67,8 @@ impl Vfs {
                 attributes.entry_ttl = Duration::ZERO;
             }
             // A node with changes does not take the new entry, and a stable one needs no second call anyway.
-            if expects_open && !is_repeated && entry.stable_for.is_zero() && node.dirty().is_none() {
+            let is_stable = !self.config.options.stable_for(&entry).is_zero();
+            if expects_open && !is_repeated && !is_stable && node.dirty().is_none() {
                 let mut state = node.state.lock();
                 // A node that only the previous daemon knew starts with stale pages.
                 let may_be_bound = was_known || state.has_stale_pages;

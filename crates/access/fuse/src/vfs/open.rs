@@ -345,7 +345,8 @@ impl Vfs {
         if options.nocto && !state.valid_for(cached_for).is_zero() {
             return true;
         }
-        let trusted_for = if is_same_call { SAME_CALL_WITHIN } else { state.entry.stable_for.min(cached_for) };
+        let trusted_for =
+            if is_same_call { SAME_CALL_WITHIN } else { options.stable_for(&state.entry).min(cached_for) };
         let is_permitted = options.default_permissions || self.is_certainly_readable(&state.entry);
         is_permitted && !state.valid_for(trusted_for).is_zero()
     }

@@ -12,12 +12,13 @@ use crate::cmd::{CommandResult, Context, local};
 use crate::settings::Settings;
 use crate::{logging, output};
 use ::fuse::Options;
-use ::master::{Master, MasterConfig};
+use ::master::{ChangeCounter, Master, MasterConfig};
 use ::worker::{Env, Worker, WorkerConfig};
 use anyhow::{Context as _, bail};
 use rpc::{SystemClock, SystemEntropy};
 use std::ffi::OsString;
 use std::fs::File;
+use std::os::fd::{AsFd, AsRawFd};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use types::{ErrorKind, GfsPath};
@@ -38,6 +39,7 @@ struct PrivateCluster {
     flags: Properties,
     tls_settings: Properties,
     mount_options: String,
+    change_counter: Arc<ChangeCounter>,
     /// `None` in the foreground.
     log: Option<File>,
 }
@@ -48,11 +50,11 @@ pub fn run(args: &Args, settings: &Settings) -> CommandResult {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     builder.worker_threads(private_settings::thread_count()).enable_all();
     let runtime = builder.build().context("cannot start threads")?;
-    let mount_point =
-        MountPoint::claim(&args.directory, &state::parent_directory(args.store.state_dir.as_deref(), settings)?)?;
+    let state_parent = state::parent_directory(args.store.state_dir.as_deref(), settings)?;
+    let mount_point = MountPoint::claim(&args.directory, &state_parent)?;
     let outcome = runtime.block_on(Box::pin(async {
         // The state directory stays locked until the exit, when the last task has let go of its files.
-        let cluster = Box::leak(Box::new(PrivateCluster::prepare(args, settings, &mount_point).await?));
+        let cluster = Box::leak(Box::new(PrivateCluster::prepare(args, settings, &mount_point, &state_parent).await?));
         cluster.copy.remove();
         let outcome = cluster.run_master(mount_point, args.store.cache_size).await;
         cluster.copy.remove();
@@ -64,16 +66,20 @@ pub fn run(args: &Args, settings: &Settings) -> CommandResult {
 
 impl PrivateCluster {
     /// Checks the store before it creates any state, so that a mistyped command leaves none.
-    async fn prepare(args: &Args, settings: &Settings, mount_point: &MountPoint) -> anyhow::Result<PrivateCluster> {
+    async fn prepare(
+        args: &Args,
+        settings: &Settings,
+        mount_point: &MountPoint,
+        state_parent: &Path,
+    ) -> anyhow::Result<PrivateCluster> {
         // No other mount shares the master, and the kernel's locks do not outlive a crash.
         let mount_options = format!("local_lock,{}", args.mount_options());
         let mut flags = mount_options.parse::<Options>()?.settings;
         flags.extend(settings.flags().iter().filter(|(_, value)| !value.is_empty()).cloned());
         private_settings::check(&flags)?;
         let mut store = Store::resolve(args, settings)?;
-        let state_parent = state::parent_directory(args.store.state_dir.as_deref(), settings)?;
         let cache_parent = cache::parent_directory(args.store.cache_dir.as_deref())?;
-        mount_point.check_apart("the state of the mounts", &state_parent)?;
+        mount_point.check_apart("the state of the mounts", state_parent)?;
         if let Some(directory) = StoreUri::local_directory(&args.uri) {
             mount_point.check_apart("the store", &directory)?;
         }
@@ -82,7 +88,7 @@ impl PrivateCluster {
         }
         let report = store.inspect().await?;
 
-        let state = State::open(&state_parent, args.store.state_dir.is_some(), &store, &mount_point.path)?;
+        let state = State::open(state_parent, args.store.state_dir.is_some(), &store, &mount_point.path)?;
         let cache = cache::directory_for(&cache_parent, &state.directory, state.id);
         let copy = unfinished::Copy::of(&state, &cache_parent);
         mount_point.check_apart("the cache", &cache)?;
@@ -93,7 +99,20 @@ impl PrivateCluster {
         }
         let tls_settings = certificates::issue(&state.directory)?;
         let notices = String::new();
-        Ok(PrivateCluster { store, report, state, cache, copy, notices, flags, tls_settings, mount_options, log })
+        let change_counter = Arc::new(ChangeCounter::new().context("cannot create a memory file")?);
+        Ok(PrivateCluster {
+            store,
+            report,
+            state,
+            cache,
+            copy,
+            notices,
+            flags,
+            tls_settings,
+            mount_options,
+            change_counter,
+            log,
+        })
     }
 
     fn configure(&self, cache_bytes: Option<u64>) -> anyhow::Result<local::Servers> {
@@ -104,7 +123,8 @@ impl PrivateCluster {
 
     /// Starts a master that does not change the store yet.
     async fn start_master(&self, config: &MasterConfig) -> anyhow::Result<Master> {
-        let config = MasterConfig { holds_store_changes: true, ..config.clone() };
+        let change_counter = Some(Arc::clone(&self.change_counter));
+        let config = MasterConfig { holds_store_changes: true, change_counter, ..config.clone() };
         let directory = &self.state.directory;
         match Master::start(config, Arc::new(SystemClock), Arc::new(SystemEntropy)).await {
             Err(error) if error.kind() == ErrorKind::Corrupt => {
@@ -190,7 +210,10 @@ impl PrivateCluster {
 
     fn daemon_environment(&self) -> Vec<(OsString, OsString)> {
         let inherited = std::env::vars_os().filter(|(name, _)| !name.as_encoded_bytes().starts_with(b"GOOSEFS_"));
-        inherited.chain([("GOOSEFS_CONFIG_FILE".into(), self.state.site_file().into())]).collect()
+        let site_file = ("GOOSEFS_CONFIG_FILE".into(), self.state.site_file().into());
+        let descriptor = self.change_counter.as_fd().as_raw_fd();
+        let change_counter = (::fuse::CHANGE_COUNTER_VARIABLE.into(), descriptor.to_string().into());
+        inherited.chain([site_file, change_counter]).collect()
     }
 
     fn summary(&self, mount_point: &Path, worker: &WorkerConfig) -> String {

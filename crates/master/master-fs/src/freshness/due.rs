@@ -119,6 +119,7 @@ impl Reconciler {
             let mut times = self.fs.checks.due.write();
             times.add_directory(directory_of(path), in_directory);
             times.add_commit(path, due);
+            self.fs.shared().note_change();
         }
         Ok(())
     }

@@ -81,6 +81,7 @@ impl Comparison {
             if (directory.is_some() && is_commit_marker(path.as_str())) || table_of(&path).is_some() {
                 let due = self.reconciler.due_for((!directory.as_ref().is_some_and(is_loaded)).then_some(item));
                 fs.checks.due.write().add_commit(&path, due);
+                fs.shared().note_change();
             }
         }
         let was_absent = |directory: &Status| {

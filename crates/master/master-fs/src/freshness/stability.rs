@@ -1,7 +1,8 @@
 //! Tells clients how long they may use an entry of a read-only namespace without another lookup.
 //!
 //! Such an entry changes only when the master compares it with the store. Until the next comparison is due, a lookup
-//! would return the same answer.
+//! would return the same answer. A master with a change counter can revoke the period, and so also grants it for the
+//! lookup of a file in a writable namespace.
 
 use super::bound::{Demand, Freshness, RENEWAL_DIVISOR};
 use super::recheck::{is_backed_by_store, position_of};
@@ -40,9 +41,16 @@ impl<'a> Stability<'a> {
 
     /// Returns the period for an entry in milliseconds. Costs nothing in a writable namespace.
     pub fn stable_for_ms(&mut self, status: &Status) -> u32 {
-        if !status.mount.read_only {
-            return 0;
-        }
+        if status.mount.read_only { self.period_ms(status) } else { 0 }
+    }
+
+    /// Like [`Stability::stable_for_ms`], for the lookup of a path.
+    pub fn lookup_stable_for_ms(&mut self, status: &Status) -> u32 {
+        let is_revocable = self.fs.shared().config.change_counter.is_some() && status.spot.inode.file().is_some();
+        if is_revocable { self.period_ms(status) } else { self.stable_for_ms(status) }
+    }
+
+    fn period_ms(&mut self, status: &Status) -> u32 {
         let period = self.until_recheck(status).min(STABLE_MAX);
         let fs = self.fs;
         // A check is recorded after its result is applied. Reading the entry again shows whether the check that

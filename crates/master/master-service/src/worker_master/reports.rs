@@ -63,6 +63,7 @@ impl WorkerService {
             for removed in shared.locations.closing(location_session) {
                 shared.yield_queue.yield_after(removed, &mut since_yield).await;
             }
+            shared.note_change();
         }
         while let Some(part) = parts.message().await? {
             match part.part {
@@ -121,6 +122,9 @@ impl WorkerService {
                             registry.block_dropped(id, block.container(), is_last);
                         }
                     }
+                }
+                if !heartbeat.removed.is_empty() {
+                    shared.note_change();
                 }
                 self.record_blocks(id, location_session, &heartbeat.added)?;
                 for (name, increment) in &heartbeat.metrics {
