@@ -18,7 +18,7 @@ use crate::rates::RateLimits;
 use crate::store::{Attributes, ObjectInfo, Page, PageToken, ReadStream, Removal, UnderStore, WriteOptions, Writer};
 use crate::tags::Tags;
 use crate::upload::UploadLog;
-use crate::version::{ObjectVersion, VersionPage, first_key};
+use crate::version::{CopySource, ObjectVersion, VersionPage, first_key};
 use async_trait::async_trait;
 use futures::future::{BoxFuture, FutureExt};
 pub use metrics::{BUCKET_COUNT, LATENCY_BOUNDS_US, Metrics, ReadLoad, VerbCounts};
@@ -584,6 +584,9 @@ impl UnderStore for Layered {
     }
     async fn stat_version(&self, key: &str) -> Result<Option<ObjectVersion>, UfsError> {
         self.call(Verb::Stat, &Key::unchecked(key), || self.inner.stat_version(key)).await
+    }
+    async fn stat_copy_source(&self, key: &str) -> Result<Option<CopySource>, UfsError> {
+        self.call(Verb::Stat, &Key::unchecked(key), || self.inner.stat_copy_source(key)).await
     }
     async fn copy_version(&self, source: &ObjectVersion, to: &str) -> Result<ObjectVersion, UfsError> {
         if let Some(store) = &self.transfers {

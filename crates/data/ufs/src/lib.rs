@@ -77,4 +77,4 @@ pub use target::{StoreSelection, StoreTarget, keep_address, names_profile};
 pub use upload::{Reservation, UploadBuffers, UploadLog, UploadRecord, UploadRecorder};
 pub use uri::{Scheme, StoreUri};
 pub use verify::{Verified, sample_files};
-pub use version::{FOLDER_SUFFIX, ObjectVersion, VERSION_BATCH_MAX, VersionPage};
+pub use version::{CopySource, FOLDER_SUFFIX, ObjectVersion, VERSION_BATCH_MAX, VersionPage};

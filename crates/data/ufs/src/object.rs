@@ -58,7 +58,7 @@ use crate::store::{
 };
 use crate::tags::{Tags, set_tags_header};
 use crate::uri::{Scheme, StoreUri};
-use crate::version::{ObjectVersion, VERSION_BATCH_MAX, VersionPage};
+use crate::version::{CopySource, ObjectVersion, VERSION_BATCH_MAX, VersionPage};
 use async_trait::async_trait;
 pub use clock::clock_problem;
 pub use copy::CopyDirectives;
@@ -378,7 +378,7 @@ impl UnderStore for ObjectStore {
             exclusive_create: !self.bucket.has(Quirk::NoPutIfAbsent)
                 && !self.bucket.provider.quirks.contains(Quirk::NoPutIfMatch),
             conditional_delete: !is_accelerated
-                && self.bucket.provider.enforces_conditions
+                && self.bucket.enforces_conditions()
                 && !self.bucket.has(Quirk::NoDeleteIfMatch),
             modes: false,
             directories: is_accelerated,
@@ -550,6 +550,18 @@ impl UnderStore for ObjectStore {
         Ok(first.objects.into_iter().find(|object| object.key == key))
     }
 
+    async fn stat_copy_source(&self, key: &str) -> Result<Option<CopySource>, UfsError> {
+        let raw = Key::unchecked(key);
+        let is_plain_object = request::is_addressable(key)
+            && self.bucket.check_file_key(Verb::Stat, &raw).is_ok()
+            && self.bucket.hierarchy(Verb::Stat).await?.is_none();
+        if !is_plain_object || !self.enforces_copy_conditions() {
+            return Ok(self.stat_version(key).await?.map(CopySource::from));
+        }
+        let head = self.bucket.rename_source(Verb::Stat, &raw).await?;
+        Ok(head.map(|head| CopySource { version: head.version, headers: Some(head.headers) }))
+    }
+
     async fn copy_version(&self, source: &ObjectVersion, to: &str) -> Result<ObjectVersion, UfsError> {
         let (from, to) = (Key::unchecked(&source.key), Key::unchecked(to));
         if from.is_dir() && self.detect_capabilities().await?.directories {
@@ -562,7 +574,7 @@ impl UnderStore for ObjectStore {
     }
 
     async fn copy_if_absent(&self, source: &ObjectVersion, to: &str) -> Result<ObjectVersion, UfsError> {
-        if self.bucket.provider.enforces_conditions {
+        if self.bucket.enforces_conditions() {
             return self.copy_version(source, to).await;
         }
         copy::copy_over(self, source, &Key::unchecked(to), None).await

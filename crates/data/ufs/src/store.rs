@@ -7,7 +7,7 @@ use crate::layered::RequestPolicy;
 use crate::range_checksums::ObjectChecksum;
 use crate::tags::Tags;
 use crate::upload::{UploadBuffers, UploadLog};
-use crate::version::{ObjectVersion, VersionPage};
+use crate::version::{CopySource, ObjectVersion, VersionPage};
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt;
@@ -366,6 +366,11 @@ pub trait UnderStore: Send + Sync + 'static {
 
     /// Returns the version at exactly this raw key, with one request. Does not follow a link.
     async fn stat_version(&self, key: &str) -> Result<Option<ObjectVersion>, UfsError>;
+
+    /// Like [`UnderStore::stat_version`], for a file that is about to be renamed. The result may spare its copy a lookup.
+    async fn stat_copy_source(&self, key: &str) -> Result<Option<CopySource>, UfsError> {
+        Ok(self.stat_version(key).await?.map(CopySource::from))
+    }
 
     /// Copies exactly this version (else `Changed` or `NotFound`) with its encryption, storage class and headers.
     /// Fails with `AlreadyExists` if `to` exists and the store enforces that; MinIO does not.

@@ -27,6 +27,20 @@ pub struct ObjectVersion {
     pub version_id: Option<String>,
 }
 
+/// The result of [`crate::UnderStore::stat_copy_source`].
+#[derive(Clone, Debug)]
+pub struct CopySource {
+    pub version: ObjectVersion,
+    /// The headers of the response, if [`crate::ObjectStore::copy_looked_up`] can use them.
+    pub(crate) headers: Option<http::HeaderMap>,
+}
+
+impl From<ObjectVersion> for CopySource {
+    fn from(version: ObjectVersion) -> CopySource {
+        CopySource { version, headers: None }
+    }
+}
+
 /// A page of [`crate::UnderStore::list_versions`], in byte order of keys.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct VersionPage {

@@ -20,7 +20,8 @@ use crate::key::Key;
 use crate::layered::RequestCost;
 use crate::store::{COPIED_PREFIX_BYTES_MIN, Condition};
 use crate::tags::encode_tags;
-use crate::version::ObjectVersion;
+use crate::version::{CopySource, ObjectVersion};
+use futures::future::BoxFuture;
 use http::{HeaderMap, Method};
 use std::ops::Range;
 use std::sync::Arc;
@@ -59,6 +60,48 @@ impl Bucket {
         let is_tag_opaque = self.has_kms_key(source) || has("server-side-encryption-customer-algorithm");
         let has_md5_form = matches!(&source.version.fingerprint, Some(Fingerprint::Etag(tag)) if looks_like_md5(tag));
         (has_md5_form && !is_tag_opaque) || has("missing-meta")
+    }
+
+    /// Looks up an object that is to be deleted once it has been copied.
+    pub(super) async fn rename_source(&self, verb: Verb, key: &Key) -> Result<Option<Head>, UfsError> {
+        if self.provider.protocol != Protocol::Blob || self.is_accelerated.get() != Some(&false) {
+            return self.head(verb, key).await;
+        }
+        azure::list::rename_source(self, key).await
+    }
+}
+
+impl ObjectStore {
+    /// Returns whether the store itself refuses a copy from another version, or onto an unexpected target.
+    pub fn enforces_copy_conditions(&self) -> bool {
+        let gaps =
+            [Quirk::NoCopyIfAbsent, Quirk::NoCopyIfMatch, Quirk::NoMultipartSourceIfMatch, Quirk::RealDirectories];
+        self.bucket.enforces_conditions() && !gaps.into_iter().any(|quirk| self.bucket.has(quirk))
+    }
+
+    /// Copies `source` if `to` holds `replaced`, where `None` means no object. Looks up neither key first.
+    ///
+    /// Returns `None`, without a request, unless the store can check both versions. Fails with `Changed`, `NotFound`
+    /// or `AlreadyExists` if either has changed, and only further lookups can tell which.
+    pub fn copy_looked_up<'a>(
+        &'a self,
+        source: CopySource,
+        to: &'a str,
+        replaced: Option<&ObjectVersion>,
+    ) -> Option<BoxFuture<'a, Result<ObjectVersion, UfsError>>> {
+        let comparable = |version: &ObjectVersion| version.fingerprint.clone().filter(|it| header_tag(it).is_some());
+        let condition = match replaced {
+            Some(replaced) => Condition::Is(comparable(replaced)?),
+            None => Condition::Absent,
+        };
+        let is_guarded = self.enforces_copy_conditions() && comparable(&source.version).is_some();
+        let source = Head { headers: source.headers.filter(|_| is_guarded)?, version: source.version };
+        Some(Box::pin(async move {
+            let from = &Key::unchecked(&source.version.key);
+            let to = &Key::unchecked(to);
+            check_keys(&self.bucket, from, to)?;
+            CopyJob { store: self, from, source, to, condition: &condition }.run().await
+        }))
     }
 }
 
@@ -115,13 +158,8 @@ pub(super) async fn head(store: &ObjectStore, key: &Key) -> Result<Option<Head>,
     store.policy.run(Verb::Copy, key, RequestCost::Metadata, || store.bucket.head(Verb::Copy, key)).await
 }
 
-/// Looks up an object that is to be deleted once it has been copied.
 async fn rename_source(store: &ObjectStore, key: &Key) -> Result<Option<Head>, UfsError> {
-    let bucket = &store.bucket;
-    if bucket.provider.protocol != Protocol::Blob || bucket.is_accelerated.get() != Some(&false) {
-        return head(store, key).await;
-    }
-    store.policy.run(Verb::Copy, key, RequestCost::Metadata, || azure::list::rename_source(bucket, key)).await
+    store.policy.run(Verb::Copy, key, RequestCost::Metadata, || store.bucket.rename_source(Verb::Copy, key)).await
 }
 
 /// Looks up the source of a copy. Fails with `Changed` if it is missing or another version.

@@ -29,6 +29,8 @@ pub struct BucketOptions {
     pub(super) customer_key: HeaderMap,
     pub(super) acl: HeaderMap,
     pub(super) request_payer: HeaderMap,
+    /// The user vouches for a server whose vendor is unknown; see [`Provider::enforces_conditions`].
+    pub(super) enforces_conditions: bool,
     storage_class: HeaderMap,
 }
 
@@ -58,6 +60,7 @@ impl BucketOptions {
             proxy: proxy(properties)?,
             acl: header(Setting::Acl, "acl", properties.text(Setting::Acl).map(canned_acl))?,
             request_payer: header(Setting::RequesterPays, "request-payer", payer)?,
+            enforces_conditions: properties.flag(Setting::EnforcesConditions)? == Some(true),
             storage_class: header(Setting::StorageClass, "storage-class", class)?,
             ..BucketOptions::default()
         };

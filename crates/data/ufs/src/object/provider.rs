@@ -264,6 +264,11 @@ impl Bucket {
         self.quirks().contains(quirk)
     }
 
+    /// Returns whether the store enforces every condition that it accepts.
+    pub(super) fn enforces_conditions(&self) -> bool {
+        self.provider.enforces_conditions || self.options.enforces_conditions
+    }
+
     /// Applies what is known about the server that sent a response. A reverse proxy may have replaced `Server`.
     pub(super) fn recognise_server(&self, headers: &HeaderMap) {
         let server = text(headers, &SERVER).unwrap_or_default();

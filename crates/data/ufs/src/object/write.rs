@@ -204,7 +204,7 @@ impl ObjectWriter {
         let is_exclusive = || self.options.condition == Condition::Absent && !bucket.has(Quirk::NoPutIfAbsent);
         let put = || async {
             let is_enforced =
-                is_exclusive() && (bucket.provider.enforces_conditions || bucket.exclusive_creates.are_enforced());
+                is_exclusive() && (bucket.enforces_conditions() || bucket.exclusive_creates.are_enforced());
             // The lookup of an edit serves only the first attempt.
             if !is_enforced && !is_checked.swap(false, Ordering::Relaxed) {
                 self.check_condition().await?;
@@ -219,7 +219,7 @@ impl ObjectWriter {
                     Some(written) => written,
                     None => self.verify(text(response.headers(), &ETAG).map(bare_tag)).await?,
                 };
-                if is_exclusive() && !bucket.provider.enforces_conditions {
+                if is_exclusive() && !bucket.enforces_conditions() {
                     bucket.exclusive_creates.record_create(&call, part.length).await;
                 }
                 Ok(written)
