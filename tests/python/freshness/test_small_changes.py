@@ -1,15 +1,30 @@
-"""The round trips of a file's rename or delete, and another program's writes between them."""
+"""The round trips of a small rename or delete, and another program's writes between them."""
+
+import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from conftest import eventually
 from freshness.support import names
 from freshness.test_requests import requests
+from stores.quirks import CONDITIONS_ENFORCED, enforce_conditions
+
+only_enforcing = pytest.mark.parametrize("is_enforcing", [True], ids=["enforcing"])
+
+
+@pytest.fixture(params=[False, True], ids=["ignoring", "enforcing"])
+def is_enforcing(request):
+    """Whether the store enforces the conditions of copies and deletes."""
+    return request.param
 
 
 @pytest.fixture
-def cluster(start_cluster, bucket, proxy):
+def cluster(start_cluster, bucket, proxy, is_enforcing):
     """Knows the file /data/source, and rechecks nothing."""
-    cluster = start_cluster(flags=["--freshness", "1h"])
+    if is_enforcing:
+        enforce_conditions(proxy, bucket)
+    cluster = start_cluster(flags=["--freshness", "1h"] + [CONDITIONS_ENFORCED] * is_enforcing)
     bucket.put("source", b"ours")
     assert names(cluster, "/data") == ["source"]
     proxy.clear()
@@ -20,22 +35,100 @@ def start_rename(cluster):
     return cluster.spawn("fs", "mv", "/data/source", "/data/target")
 
 
-def test_a_rename_takes_five_round_trips(cluster, bucket, proxy):
-    rounds = [
-        ["HeadObject source", "HeadObject target", "ListObjects target/"],
-        ["HeadObject source", "HeadObject target"],
-        ["CopyObject target"],
-        ["HeadObject source"],
-        ["DeleteObjects source"],
-    ]
+def check_rounds(proxy, start, rounds):
+    """Checks that the command which `start` spawns succeeds after exactly these groups of parallel requests."""
+    proxy.clear()
     holds = [proxy.hold(times=len(expected)) for expected in rounds]
-    command = start_rename(cluster)
+    command = start()
     for held, expected in zip(holds, rounds, strict=True):
         with held:
             assert sorted(f"{it.operation} {it.keys[0]}" for it in held.wait(len(expected))) == expected
     assert command.wait() == 0
-    assert len(proxy.requests()) == 8
+    assert len(proxy.requests()) == sum(map(len, rounds))
+
+
+def start_directory_rename(cluster):
+    return cluster.spawn("fs", "mv", "/data/d", "/data/e")
+
+
+def load_directory(cluster, bucket):
+    bucket.put("d/f", b"ours")
+    assert names(cluster, "/data/d") == ["f"]
+
+
+def test_the_round_trips_of_a_rename(cluster, bucket, proxy, is_enforcing):
+    rounds = [
+        ["HeadObject source", "HeadObject target", "ListObjects target/"],
+        *([] if is_enforcing else [["HeadObject source", "HeadObject target"]]),
+        ["CopyObject target"],
+        ["HeadObject source"],
+        ["DeleteObjects source"],
+    ]
+    check_rounds(proxy, lambda: start_rename(cluster), rounds)
     assert bucket.contents() == {"target": b"ours"}
+
+
+def test_a_renamed_object_keeps_its_storage_class_and_headers(cluster, bucket):
+    bucket.put("source", b"ours", StorageClass="REDUCED_REDUNDANCY", Metadata={"a": "b"})
+    assert start_rename(cluster).wait() == 0
+    assert bucket.head("target")["StorageClass"] == "REDUCED_REDUNDANCY"
+    assert bucket.head("target")["Metadata"] == {"a": "b"}
+
+
+@only_enforcing
+def test_a_rename_looks_again_after_a_wait(cluster, bucket, proxy):
+    with proxy.hold("ListObjects", "target/", times=1) as held:
+        command = start_rename(cluster)
+        held.wait()
+        eventually(lambda: [it.status for it in proxy.requests("HeadObject", "source")] == [200])
+        bucket.put("source", b"theirs")
+        expiry = time.monotonic() + 3
+        eventually(lambda: time.monotonic() > expiry)
+    assert command.wait() == 0
+    assert bucket.contents() == {"target": b"theirs"}
+
+
+def test_the_round_trips_of_a_directory_rename(cluster, bucket, proxy, is_enforcing):
+    load_directory(cluster, bucket)
+    rounds = [
+        ["HeadObject d_$folder$", "HeadObject e", "ListObjects d/", "ListObjects e/"],
+        *([] if is_enforcing else [["ListObjects e/"]]),
+        ["HeadObject d/f"],
+        ["CopyObject e/f"],
+        ["HeadObject e/f", "ListObjects d/"],
+        ["DeleteObjects d/f"],
+    ]
+    check_rounds(proxy, lambda: start_directory_rename(cluster), rounds)
+    assert bucket.contents() == {"source": b"ours", "e/f": b"ours"}
+
+
+@pytest.mark.parametrize("name", ["f", "new"])
+def test_a_directory_rename_includes_what_another_client_wrote_during_its_lookups(cluster, bucket, proxy, mount, name):
+    load_directory(cluster, bucket)
+    with proxy.hold("ListObjects", "d/", after=True, times=1) as held:
+        command = start_directory_rename(cluster)
+        held.wait()
+        (mount / "d" / name).write_bytes(b"newer")
+    assert command.wait() == 0
+    assert bucket.contents() == {"source": b"ours", "e/f": b"ours"} | {f"e/{name}": b"newer"}
+
+
+def test_a_directory_rename_keeps_a_target_written_after_its_first_lookups(cluster, bucket, proxy):
+    load_directory(cluster, bucket)
+    with proxy.hold(after=True) as held:
+        command = start_directory_rename(cluster)
+        held.wait(4)
+        bucket.put("e/f", b"theirs")
+    assert command.wait() != 0
+    assert bucket.contents() == {"source": b"ours", "d/f": b"ours", "e/f": b"theirs"}
+
+
+def test_the_removal_of_an_empty_directory_lists_it_once(bucket, proxy, mount):
+    (mount / "d").mkdir()
+    proxy.clear()
+    (mount / "d").rmdir()
+    assert requests(proxy) == "1H 1L 1D"
+    assert bucket.keys() == ["source"]
 
 
 @pytest.mark.parametrize("key", ["source", "target"])
@@ -74,12 +167,23 @@ def test_a_mount_renames_over_an_unknown_object(bucket, mount):
     assert bucket.contents() == {"target": b"ours"}
 
 
-def test_requests_of_a_rename_over_a_known_file(bucket, proxy, mount):
+def test_requests_of_a_rename_over_a_known_file(bucket, proxy, mount, is_enforcing):
     (mount / "target").write_bytes(b"old")
     proxy.clear()
     (mount / "source").rename(mount / "target")
-    assert requests(proxy) == "5H 1C 1D"
+    assert requests(proxy) == ("3H 1C 1D" if is_enforcing else "5H 1C 1D")
     assert bucket.contents() == {"target": b"ours"}
+
+
+@pytest.mark.parametrize("key", ["source", "target"])
+def test_a_rename_over_a_file_keeps_an_object_written_after_its_lookups(bucket, proxy, mount, key):
+    (mount / "target").write_bytes(b"old")
+    with ThreadPoolExecutor(1) as pool, proxy.hold("HeadObject", after=True, times=2) as held:
+        rename = pool.submit((mount / "source").rename, mount / "target")
+        held.wait(2)
+        bucket.put(key, b"theirs")
+    assert isinstance(rename.exception(), OSError)
+    assert bucket.contents() == {"source": b"ours", "target": b"old"} | {key: b"theirs"}
 
 
 def test_a_repeated_delete_keeps_an_object_written_after_its_first_attempt(cluster, bucket, proxy):

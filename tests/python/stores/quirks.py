@@ -3,9 +3,21 @@
 import gzip
 import json
 import re
+import threading
+from email.message import Message
+from xml.etree import ElementTree
+from xml.sax.saxutils import escape
+
+from botocore.exceptions import ClientError
 
 from conftest import eventually
+from stores.proxy import Proxy, Request, error_response
+from stores.s3 import Bucket
 
+Response = tuple[int, list[tuple[str, str]], bytes]
+
+# The flag of a namespace or mount whose proxy has been given to `enforce_conditions`.
+CONDITIONS_ENFORCED = "--attribute=goosefs.underfs.s3.conditions.enforced=true"
 WRITES = ("PutObject", "CompleteMultipartUpload", "CopyObject", "DeleteObject")
 
 
@@ -25,6 +37,48 @@ def match_only_unquoted_etags(proxy):
 def refuse_conditions(proxy):
     """As OSS does."""
     return proxy.refuse(WRITES, where=is_conditional, status=400, code="NotImplemented")
+
+
+def enforce_conditions(proxy: Proxy, bucket: Bucket) -> None:
+    """As Amazon S3 does. MinIO ignores the conditions of a delete, and those on the target of a copy."""
+    forward = proxy._forward
+    lock = threading.Lock()
+
+    def failed_condition(key: str, if_match: str | None, must_be_absent: bool = False) -> tuple[int, str] | None:
+        try:
+            current = bucket.head(key)["ETag"]
+        except ClientError as error:
+            if error.response["Error"]["Code"] != "404":
+                raise
+            return (404, "NoSuchKey") if if_match else None
+        has_failed = must_be_absent or (if_match is not None and if_match.strip('"') != current.strip('"'))
+        return (412, "PreconditionFailed") if has_failed else None
+
+    # The request is signed, so it cannot be forwarded with fewer keys.
+    def delete_objects(body: bytes) -> Response:
+        errors = ""
+        for entry in ElementTree.fromstring(body).iterfind("{*}Object"):
+            key = entry.findtext("{*}Key", "")
+            if failure := failed_condition(key, entry.findtext("{*}ETag")):
+                errors += f"<Error><Key>{escape(key)}</Key><Code>{failure[1]}</Code></Error>"
+            else:
+                bucket.delete(key)
+        return 200, [], f"<DeleteResult>{errors}</DeleteResult>".encode()
+
+    def check_and_forward(method: str, target: str, headers: Message, body: bytes) -> Response:
+        request = Request(method, target, headers, body)
+        response: Response
+        if request.operation not in (*WRITES, "DeleteObjects"):
+            response = forward(method, target, headers, body)
+            return response
+        with lock:
+            if request.operation == "DeleteObjects":
+                return delete_objects(body)
+            failure = failed_condition(request.key, headers["if-match"], "if-none-match" in headers)
+            response = error_response(*failure) if failure else forward(method, target, headers, body)
+            return response
+
+    proxy._forward = check_and_forward  # type: ignore[method-assign]
 
 
 def refuse_part_copies(proxy):

@@ -16,7 +16,13 @@ const JOB_OUTPUT_DUE_MS: u64 = 2_000;
 /// The state that a rename holds until its outcome is known.
 struct PreparedRename {
     _guards: [ExpiryGuard; 2],
-    _lookups: Option<Arc<RenameLookups>>,
+    _lookups: Option<WatchedRename>,
+}
+
+struct WatchedRename {
+    lookups: Arc<RenameLookups>,
+    /// Whether the namespace lacks the target, which is therefore looked up before the rename is submitted.
+    is_new_name: bool,
 }
 
 /// The failed uploads that make a rename fail.
@@ -99,12 +105,14 @@ impl FileSystem {
             }
             if resolved.last().inode.file().is_none_or(|file| file.persistence == PersistenceState::ToBePersisted) {
                 Box::pin(self.wait_for_persists(operation, resolved.last().inode.id)).await?;
-            } else if resolved.last().inode.is_in_store() {
+            }
+            if resolved.last().inode.is_in_store() {
                 lookups = Box::pin(self.watch_lookups(&caller, operation, resolved.last(), &op.to)).await?;
             }
         }
         let look_up_source = async {
-            if let Some(lookups) = &lookups {
+            // The listing step looks up a known target, and the source beside it.
+            if let Some(WatchedRename { lookups, is_new_name: true }) = &lookups {
                 self.stores.look_up_source(lookups).await;
             }
             Ok::<(), Error>(())
@@ -115,20 +123,22 @@ impl FileSystem {
         Ok(PreparedRename { _guards: [source, target], _lookups: lookups })
     }
 
-    /// Starts to record the lookups for the rename of a stored file, if its target is about to be looked up.
+    /// Starts to record the lookups for the rename of a stored file or directory.
     async fn watch_lookups(
         &self,
         caller: &Caller,
         operation: Option<OperationId>,
         source: &ResolvedInode,
         to: &GfsPath,
-    ) -> Result<Option<Arc<RenameLookups>>, Error> {
+    ) -> Result<Option<WatchedRename>, Error> {
         let Ok(target) = self.handle.read(|read| meta::resolve(read, caller, to)).await? else { return Ok(None) };
-        let is_new_name = target.missing.len() == 1 && target.mount.id == source.mount;
-        if !is_new_name || check_changeable(caller, target.last()).is_err() || self.has_run(operation).await? {
+        let is_new_name = target.missing.len() == 1 && check_changeable(caller, target.last()).is_ok();
+        let may_replace = target.missing.is_empty() && !source.inode.is_directory();
+        if !(is_new_name || may_replace) || target.mount.id != source.mount || self.has_run(operation).await? {
             return Ok(None);
         }
-        Ok(to.below(&target.mount.path).and_then(|key| self.stores.watch_rename(source, key)))
+        let lookups = to.below(&target.mount.path).and_then(|key| self.stores.watch_rename(source, key));
+        Ok(lookups.map(|lookups| WatchedRename { lookups, is_new_name }))
     }
 
     /// Waits for the pending persists at and below `root`, if the write policy requires it.

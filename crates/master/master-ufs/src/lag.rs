@@ -33,7 +33,7 @@ impl Stores {
         let (inode, is_unlisted) = self.namespace_state(mount, key);
         let found = if is_unlisted || expects_absence { store.stat_unlisted(key).await } else { store.stat(key).await };
         let found = found.map_err(store_error).inspect_err(|error| self.record_failure(mount, error.kind))?;
-        renames.iter().for_each(|rename| rename.record_target(found.is_none()));
+        renames.iter().for_each(|rename| rename.record_target(found.is_none(), self.shared.clock.monotonic()));
         if !store.capabilities().lagging_listings {
             return Ok(found);
         }

@@ -4,7 +4,7 @@ use super::{Stores, directory_key, parse, store_error};
 use master_shared::ufs_task::{ListFrom, TaskError, TaskOutput};
 use meta::UfsEntry;
 use types::{MountId, Name};
-use ufs::{Key, ObjectInfo, ObjectKind, UnderStore};
+use ufs::{FOLDER_SUFFIX, Key, ObjectInfo, ObjectKind, ObjectVersion, UnderStore};
 
 /// Lists up to `limit` entries of the directory at `key`.
 pub(super) async fn list(
@@ -30,6 +30,18 @@ pub(super) async fn list(
     };
     let items = page.entries.iter().filter_map(to_found).collect();
     Ok(TaskOutput::Page { items, next: page.next, skipped: page.skipped })
+}
+
+/// Finds the `_$folder$` marker of the directory at `key`, which belongs to it but lies outside its prefix.
+pub(crate) async fn folder_marker(store: &dyn UnderStore, key: &str) -> Result<Option<ObjectVersion>, TaskError> {
+    let name = key.strip_suffix('/').filter(|_| !store.capabilities().directories);
+    let Some(name) = name else { return Ok(None) };
+    match store.stat_version(&format!("{name}{FOLDER_SUFFIX}")).await.map_err(store_error) {
+        Ok(marker) => Ok(marker.filter(|marker| marker.length == 0)),
+        Err(error) if error.is_transient() => Err(error),
+        // The credential may cover only the prefix, or the key may be too long.
+        Err(_) => Ok(None),
+    }
 }
 
 impl Stores {

@@ -1,8 +1,8 @@
 //! Executes one step of a rename or delete at the store.
 //!
 //! A step that changes the store first lists the keys of its page again. That makes it safe to repeat, and keeps it
-//! away from objects that another program has written since the manifest was recorded. The first attempt on a single
-//! file needs fewer requests; see `design/store-changes.md`.
+//! away from objects that another program has written since the manifest was recorded. A first attempt often
+//! needs fewer requests; see `design/store-changes.md`.
 
 mod copy;
 mod delete;
@@ -29,7 +29,9 @@ struct Step<'a> {
     tree: &'a TreeOperation,
     page: &'a ManifestPage,
     term: Term,
-    /// Whether this is the first attempt at a step on a single file, and its caller is waiting.
+    /// Whether this is the first attempt at the step, and its caller is waiting.
+    is_first: bool,
+    /// The same, for a step on a single file.
     is_first_on_file: bool,
 }
 
@@ -42,6 +44,7 @@ enum Side {
 pub(super) async fn run(stores: &Stores, task: &TreeTask) -> Result<TaskOutput, TaskError> {
     let store = stores.get(task.mount)?;
     store.detect_capabilities().await.map_err(store_error)?;
+    let is_first = !task.is_retry && task.has_caller;
     let step = Step {
         stores,
         store: &*store,
@@ -49,7 +52,8 @@ pub(super) async fn run(stores: &Stores, task: &TreeTask) -> Result<TaskOutput, 
         tree: &task.tree,
         page: &task.page,
         term: stores.shared.term(),
-        is_first_on_file: !task.is_retry && task.has_caller && !task.tree.source.key.ends_with('/'),
+        is_first,
+        is_first_on_file: is_first && !task.tree.source.key.ends_with('/'),
     };
     let output = match &task.tree.phase {
         TreePhase::Listing { after } => step.list(after.as_deref()).await,

@@ -9,15 +9,18 @@ use meta::{RecordedCopy, TreeKind, TreeStep};
 use ring::digest::{Context, Digest, SHA256};
 use std::time::Duration;
 use types::ErrorKind;
-use ufs::{Key, ObjectVersion, UfsError};
+use ufs::{Key, ObjectStore, ObjectVersion, UfsError};
 
 /// A step starts new copies for this long, which bounds the work that a failover leaves unjournaled.
 const STEP_TIME: Duration = Duration::from_secs(3);
 
 impl Step<'_> {
     pub(super) async fn copy(&self, task: &TreeTask) -> Result<TaskOutput, TaskError> {
-        let targets =
-            if self.is_first_on_file { vec![self.recorded_target()] } else { self.observe(Side::Target).await? };
+        let is_guarded = self.store.as_object_store().is_some_and(ObjectStore::enforces_copy_conditions);
+        let targets = match self.is_first_on_file || (self.is_first && is_guarded) {
+            true => vec![self.recorded_target(); self.page.objects.len()],
+            false => self.observe(Side::Target).await?,
+        };
         let shared = &self.stores.shared;
         let until = shared.clock.monotonic() + STEP_TIME;
         let mut pending = self.page.objects.iter().zip(targets).zip(0..);
@@ -67,6 +70,9 @@ impl Step<'_> {
         mut existing: Option<ObjectVersion>,
     ) -> Result<RecordedCopy, TaskError> {
         let target = self.key(Side::Target, &source.key);
+        if let Some(copy) = self.copy_without_lookups(source, &target).await? {
+            return Ok(RecordedCopy { version: recorded(copy), adopted: false });
+        }
         if let TreeKind::Replace { replaced: Some(replaced), .. } = &self.tree.kind
             && is_unchanged(existing.as_ref(), replaced)
         {
@@ -99,6 +105,27 @@ impl Step<'_> {
             return Ok(RecordedCopy { version: recorded(existing), adopted: true });
         }
         Err(self.target_exists(&target))
+    }
+
+    /// Copies a file that the call has just looked up, and leaves both checks to the store. Returns `None` if the store
+    /// cannot make them, or if one has failed.
+    async fn copy_without_lookups(
+        &self,
+        source: &ObjectVersion,
+        target: &str,
+    ) -> Result<Option<ObjectVersion>, TaskError> {
+        let Some(bucket) = self.store.as_object_store().filter(|_| self.is_first_on_file) else { return Ok(None) };
+        let file = self.stores.known_responses(self.mount, self.tree).file.filter(|file| file.version == *source);
+        let copy = file.and_then(|file| bucket.copy_looked_up(file, target, self.recorded_target().as_ref()));
+        let Some(copy) = copy else { return Ok(None) };
+        self.check_lease()?;
+        match copy.await {
+            Ok(copy) => Ok(Some(copy)),
+            Err(error) if error.is_changed() || error.is_not_found() || error.kind() == ErrorKind::AlreadyExists => {
+                Ok(None)
+            }
+            Err(error) => Err(store_error(error)),
+        }
     }
 
     /// Compares the content of two objects. Reads both if their ETags differ, as they do for copies of encrypted and

@@ -8,7 +8,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use master_shared::ufs_task::{TaskError, TaskOutput};
 use meta::{DeleteScope, ObjectRole, RecordedVersion, TreeKind, TreePhase, TreeStep};
 use std::collections::BTreeSet;
-use types::{ErrorKind, Reason};
+use types::{ErrorKind, Quirk, Reason};
 use ufs::{Failure, ObjectVersion, UfsError};
 
 /// Objects in one bulk request.
@@ -20,7 +20,7 @@ impl Step<'_> {
         if self.tree.target().is_some() && !self.is_first_on_file {
             return self.delete_copied_sources().await;
         }
-        let sources = match self.is_first_on_file && self.deletes_any_version() {
+        let sources = match (self.is_first_on_file && self.deletes_any_version()) || self.has_just_listed_markers() {
             true => self.page.objects.iter().map(|object| Some(at_key(&object.key, &object.version))).collect(),
             false => self.observe(Side::Source).await?,
         };
@@ -100,6 +100,17 @@ impl Step<'_> {
         status.is_some_and(|status| {
             status.spot.inode.is_in_store() && status.spot.inode.file().is_some_and(|file| file.complete)
         })
+    }
+
+    /// Returns whether the previous step has listed all that is to be deleted, and found only empty directory markers.
+    /// A second listing could only spare a marker that was written during the call.
+    fn has_just_listed_markers(&self) -> bool {
+        let capabilities = self.store.capabilities();
+        self.is_first
+            && !capabilities.directories
+            && !capabilities.quirks.contains(Quirk::RealDirectories)
+            && self.tree.objects == self.page.objects.len() as u64
+            && self.page.objects.iter().all(|object| object.key.ends_with('/') && object.version.length == 0)
     }
 
     /// Deletes a copy only if this operation created it and its source still holds the same data.

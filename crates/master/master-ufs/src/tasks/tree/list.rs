@@ -1,8 +1,10 @@
 //! Lists the next page of a manifest.
 
 use super::{PAGE_OBJECTS, Step, recorded};
+use crate::rename_lookups::KnownResponses;
+use crate::tasks::lookup::folder_marker;
 use crate::tasks::{parse, store_error};
-use futures::future::try_join3;
+use futures::future::{try_join, try_join3};
 use master_shared::conventions::is_commit_marker;
 use master_shared::ufs_task::{TaskError, TaskOutput};
 use meta::{AfterListing, ObjectRole, RecordedObject, TreeStep};
@@ -16,14 +18,11 @@ const SAMPLE_OBJECTS: usize = 32;
 impl Step<'_> {
     pub(super) async fn list(&self, after: Option<&str>) -> Result<TaskOutput, TaskError> {
         let is_native = self.tree.target().is_some() && self.store.capabilities().rename;
-        if !is_native && let Some(source) = self.prepared_source() {
-            let listed = TreeStep::Listed { objects: vec![record(source)], next: AfterListing::Complete };
-            return Ok(TaskOutput::Tree(listed, None));
-        }
-        let listing = self.list_source(after, if is_native { SAMPLE_OBJECTS } else { PAGE_OBJECTS });
+        let limit = if is_native { SAMPLE_OBJECTS } else { PAGE_OBJECTS };
         let (page, folder, replaced) = match after {
-            None => try_join3(listing, self.folder_marker(), self.check_target()).await?,
-            Some(_) => (listing.await?, None, None),
+            None if is_native => self.list_first(KnownResponses::default(), limit).await?,
+            None => self.list_first(self.stores.known_responses(self.mount, self.tree), limit).await?,
+            Some(_) => (self.list_source(after, limit).await?, None, None),
         };
         let listed = page.objects.len() + usize::from(folder.is_some());
         let mut key_bytes = 0;
@@ -44,25 +43,55 @@ impl Step<'_> {
         Ok(TaskOutput::Tree(TreeStep::Listed { objects, next }, None))
     }
 
-    /// Returns the version of a renamed file, if the call has already looked it up and found the target free.
-    fn prepared_source(&self) -> Option<ObjectVersion> {
-        let lookups = self.stores.lookups_of(self.mount, self.tree)?;
-        lookups.source_version().filter(|_| lookups.is_target_absent() && !self.tree.replaces()).cloned()
+    /// Returns the first page, the `_$folder$` marker and the version that a rename may replace.
+    async fn list_first(
+        &self,
+        known: KnownResponses,
+        limit: usize,
+    ) -> Result<(VersionPage, Option<ObjectVersion>, Option<ObjectVersion>), TaskError> {
+        let key = &self.tree.source.key;
+        // If the target needs a request, a newer view of the source costs no further round trip.
+        if !known.is_target_absent || self.tree.replaces() {
+            return try_join3(self.list_source(None, limit), folder_marker(self.store, key), self.check_target()).await;
+        }
+        if let Some(file) = known.file {
+            return Ok((VersionPage { objects: vec![file.version], more: false }, None, None));
+        }
+        let (page, folder) = match known.directory {
+            Some(listing) => (self.correct_page(&parse(key)?, None, listing.page, limit).await?, listing.folder_marker),
+            None => try_join(self.list_source(None, limit), folder_marker(self.store, key)).await?,
+        };
+        Ok((page, folder, None))
     }
 
     async fn list_source(&self, after: Option<&str>, limit: usize) -> Result<VersionPage, TaskError> {
         let key = parse(&self.tree.source.key)?;
         if key.is_dir() {
-            return self.list_directory(&key, after, limit).await;
+            let page = self.store.list_versions(&key, after, limit).await.map_err(store_error)?;
+            return self.correct_page(&key, after, page, limit).await;
         }
-        let object = self.store.stat_version(key.as_str()).await.map_err(store_error)?;
-        Ok(VersionPage { objects: object.into_iter().collect(), more: false })
+        Ok(VersionPage { objects: self.look_up_file(&key).await?.into_iter().collect(), more: false })
     }
 
-    async fn list_directory(&self, key: &Key, after: Option<&str>, limit: usize) -> Result<VersionPage, TaskError> {
+    async fn look_up_file(&self, key: &Key) -> Result<Option<ObjectVersion>, TaskError> {
+        if self.tree.target().is_none() {
+            return self.store.stat_version(key.as_str()).await.map_err(store_error);
+        }
+        let Some(file) = self.store.stat_copy_source(key.as_str()).await.map_err(store_error)? else { return Ok(None) };
+        self.stores.record_source(self.mount, self.tree, &file);
+        Ok(Some(file.version))
+    }
+
+    /// Corrects the `page` that follows `after` in the directory `key`, if listings can lag.
+    async fn correct_page(
+        &self,
+        key: &Key,
+        after: Option<&str>,
+        mut page: VersionPage,
+        limit: usize,
+    ) -> Result<VersionPage, TaskError> {
         let mut after = after.map(str::to_owned);
         loop {
-            let mut page = self.store.list_versions(key, after.as_deref(), limit).await.map_err(store_error)?;
             if self.store.capabilities().lagging_listings {
                 self.add_omitted(after.as_deref().unwrap_or_default(), &mut page).await?;
                 after = page.objects.last().map(|last| last.key.clone());
@@ -72,18 +101,7 @@ impl Step<'_> {
             if !page.objects.is_empty() || !page.more {
                 return Ok(page);
             }
-        }
-    }
-
-    /// Finds the `_$folder$` marker, which belongs to the directory but lies outside its prefix.
-    async fn folder_marker(&self) -> Result<Option<ObjectVersion>, TaskError> {
-        let name = self.tree.source.key.strip_suffix('/').filter(|_| !self.store.capabilities().directories);
-        let Some(name) = name else { return Ok(None) };
-        match self.store.stat_version(&format!("{name}{FOLDER_SUFFIX}")).await.map_err(store_error) {
-            Ok(marker) => Ok(marker.filter(|marker| marker.length == 0)),
-            Err(error) if error.is_transient() => Err(error),
-            // The credential may cover only the prefix, or the key may be too long.
-            Err(_) => Ok(None),
+            page = self.store.list_versions(key, after.as_deref(), limit).await.map_err(store_error)?;
         }
     }
 
