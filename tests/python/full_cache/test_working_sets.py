@@ -4,7 +4,7 @@ import pytest
 
 from full_cache import workloads
 from full_cache.conftest import full
-from full_cache.data import LARGE, UNPACKED
+from full_cache.data import LARGE, MIB, UNPACKED, File
 from full_cache.workloads import CACHED_TARGET, Training, fetched
 
 LAYOUTS = {
@@ -20,6 +20,28 @@ LAYOUTS = {
 def test_a_hot_set_survives_a_scan_of_twice_the_quota(start_cache, connect, path, layout):
     cache = start_cache(**LAYOUTS[layout])
     assert workloads.hot_set_after_scan(cache, connect(cache, path)) <= CACHED_TARGET
+
+
+@pytest.mark.parametrize("path", ["gateway", full("official"), full("mount")])
+def test_a_hot_set_survives_a_read_of_a_block_that_is_larger_than_the_cache(start_cache, connect, path):
+    cache = start_cache(file_bytes=UNPACKED, files_per_worker=64)
+    reader = connect(cache, path)
+    hot = workloads.hot_set(cache, reader)
+    large = File("large/block", 24 * MIB)
+    cache.bucket.put_many({large.key: large.content()})
+    for _ in range(2):
+        reader.read([large])
+        assert fetched(cache, reader, hot) <= CACHED_TARGET
+
+
+def test_a_range_of_a_block_that_is_larger_than_the_cache_is_cached(start_cache, connect):
+    cache = start_cache(file_bytes=UNPACKED, files_per_worker=64)
+    reader = connect(cache, "gateway")
+    large = File("large/block", 24 * MIB)
+    cache.bucket.put_many({large.key: large.content()})
+    for _ in range(3):
+        reader.read_range(large, 20 * MIB, MIB)
+    assert MIB <= cache.store_bytes([large]) <= 2 * MIB
 
 
 @pytest.mark.full

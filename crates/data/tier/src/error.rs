@@ -10,8 +10,8 @@ pub enum AllocationError {
     /// Eviction cannot free enough space.
     #[error(
         "no space for {need_bytes} bytes of {block}: {tier} has {free_bytes} bytes free, {evictable_bytes} more \
-         can be evicted, the rest is unpersisted, pinned, being written or being read; free files or raise the \
-         quota of its directories"
+         can be evicted, the rest is unpersisted, pinned, reused, being written or being read; free files or raise \
+         the quota of its directories"
     )]
     NoRoom { block: BlockId, need_bytes: u64, tier: Ordinal, free_bytes: u64, evictable_bytes: u64 },
     /// The allocation would cut into the minimum share of the read cache.

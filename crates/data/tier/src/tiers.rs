@@ -16,6 +16,7 @@ use types::{BlockId, ContainerId, DirIndex};
 mod extra;
 mod heat;
 mod migration;
+mod overflow;
 mod placement;
 mod ranks;
 mod reconfigure;
@@ -35,6 +36,8 @@ pub use share::Share;
 
 /// A fast tier that a new block had to skip makes space for this many such blocks.
 const HEADROOM_BLOCKS: u64 = 4;
+/// The length of a block that was found on disk is unknown. It is assumed to be at most this many times its cached bytes.
+const ADOPTED_LENGTH_FACTOR: u64 = 4;
 
 /// Whether a block can be evicted, and if not, why.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -147,8 +150,8 @@ struct Entry {
     info: BlockInfo,
     /// The expected final size of the block, or 0 once it is committed by its writer.
     expected_size: u64,
-    /// Whether the block is in the eviction order, which is exactly when it can be evicted.
-    is_in_order: bool,
+    /// Whether the whole block may be larger than [`Tiers::space_for`] it.
+    is_oversized: bool,
     /// The time bucket of the last access by a client.
     access_bucket: Bucket,
     accesses: AccessHistory,
@@ -156,6 +159,11 @@ struct Entry {
 }
 
 impl Entry {
+    /// Returns whether the block is in the eviction order, which is exactly when it can be evicted.
+    fn is_in_order(&self) -> bool {
+        is_evictable_now(&self.info)
+    }
+
     fn candidate(&self, block: BlockId) -> Candidate {
         Candidate { block, bytes: self.info.resident_bytes, last_access: self.accesses.last, rank: self.rank }
     }
@@ -381,7 +389,7 @@ impl Tiers {
             Stage::Writing => self.directories[usize::from(dir.0)].expected_size(size.whole_bytes),
             Stage::Committed => size.whole_bytes,
         };
-        self.insert(block, info, expected_size);
+        self.insert(block, info, expected_size, size.whole_bytes);
     }
 
     /// Adds a committed block that was found on disk at startup. Returns false if the block is a duplicate or its
@@ -411,6 +419,7 @@ impl Tiers {
                 is_extra: false,
             },
             0,
+            resident_bytes.saturating_mul(ADOPTED_LENGTH_FACTOR),
         );
         true
     }
@@ -527,7 +536,7 @@ impl Tiers {
     pub fn check_invariants(&self) {
         for (index, directory) in self.directories.iter().enumerate() {
             let blocks = || self.blocks.values().filter(|entry| usize::from(entry.info.dir.0) == index);
-            let in_order = || blocks().filter(|entry| entry.is_in_order);
+            let in_order = || blocks().filter(|entry| entry.is_in_order());
             let sum = |pick: fn(&BlockInfo) -> u64| blocks().map(|entry| pick(&entry.info)).sum::<u64>();
             assert_eq!(directory.used_bytes, sum(|info| info.resident_bytes), "used bytes of {index}");
             let incoming = self.migrating.values().filter(|(to, _)| usize::from(to.0) == index).map(|(_, bytes)| bytes);
@@ -548,11 +557,6 @@ impl Tiers {
             assert!(!directory.is_lost() || blocks().next().is_none(), "a lost directory has no blocks");
         }
         for (block, entry) in self.blocks.iter() {
-            assert_eq!(
-                entry.is_in_order,
-                is_evictable_now(&entry.info),
-                "{block} is in the eviction order exactly if evictable"
-            );
             let idle = entry.info.stage == Stage::Committed && entry.info.opens == 0;
             assert!(!idle || entry.info.reserved_bytes == 0, "{block} has no reservation while idle");
         }
@@ -573,8 +577,8 @@ impl Tiers {
 
     fn remove_entry(&mut self, block: BlockId, cause: RemovalCause) -> Option<BlockInfo> {
         self.cancel_migration(block);
-        let mut entry = self.blocks.remove(&block)?;
-        self.remove_from_order(block, &mut entry);
+        let entry = self.blocks.remove(&block)?;
+        self.remove_from_order(block, &entry);
         self.orders[usize::from(entry.info.dir.0)].remove(entry.info.space, block, cause);
         if cause == RemovalCause::Evicted && self.is_adaptive(entry.info.space) {
             self.adaptive.record_eviction(block, entry.rank, self.blocks.len());
@@ -590,15 +594,16 @@ impl Tiers {
         directory.is_short &= directory.allocated_bytes() > directory.low_watermark_bytes();
     }
 
-    fn insert(&mut self, block: BlockId, info: BlockInfo, expected_size: u64) {
+    fn insert(&mut self, block: BlockId, info: BlockInfo, expected_size: u64, length_max: u64) {
         let last = self.clock.count(None, self.blocks.len()).expect("the first access to a block always counts");
         let accesses = AccessHistory { last, previous: None };
         // A block that was found on disk has presumably been read.
         let status = if info.opens == 0 { Status::New } else { Status::Unread };
         let rank = self.adaptive.next_rank(status, info.resident_bytes);
-        let mut entry = Entry { info, expected_size, is_in_order: false, access_bucket: 0, accesses, rank };
+        let is_oversized = length_max > self.space_for(info.dir, info.space);
+        let entry = Entry { info, expected_size, is_oversized, access_bucket: 0, accesses, rank };
         self.update_totals(block, &entry, true);
-        self.add_to_order(block, &mut entry);
+        self.add_to_order(block, &entry);
         let replaced = self.blocks.insert(block, entry);
         assert!(replaced.is_none(), "{block} is inserted only once");
     }
@@ -611,11 +616,11 @@ impl Tiers {
     /// cached.
     fn update_entry<T>(&mut self, block: BlockId, edit: impl FnOnce(&mut Entry) -> T) -> Option<T> {
         let mut entry = *self.blocks.get(&block)?;
-        self.remove_from_order(block, &mut entry);
+        self.remove_from_order(block, &entry);
         self.update_totals(block, &entry, false);
         let result = edit(&mut entry);
         self.update_totals(block, &entry, true);
-        self.add_to_order(block, &mut entry);
+        self.add_to_order(block, &entry);
         self.blocks.insert(block, entry);
         Some(result)
     }
@@ -656,20 +661,19 @@ impl Tiers {
         }
     }
 
-    fn add_to_order(&mut self, block: BlockId, entry: &mut Entry) {
-        if is_evictable_now(&entry.info) {
+    fn add_to_order(&mut self, block: BlockId, entry: &Entry) {
+        if entry.is_in_order() {
             let dir = usize::from(entry.info.dir.0);
             self.orders[dir].mark_evictable(entry.info.space, entry.candidate(block));
             if entry.info.is_extra {
                 self.extra.idle.insert(block, (entry.info.dir, self.extra.now_seconds));
             }
-            entry.is_in_order = true;
             self.directories[dir].evictable_bytes += entry.info.resident_bytes;
         }
     }
 
-    fn remove_from_order(&mut self, block: BlockId, entry: &mut Entry) {
-        if std::mem::take(&mut entry.is_in_order) {
+    fn remove_from_order(&mut self, block: BlockId, entry: &Entry) {
+        if entry.is_in_order() {
             let dir = usize::from(entry.info.dir.0);
             self.orders[dir].mark_unevictable(entry.info.space, block, entry.rank);
             self.extra.idle.remove(block);

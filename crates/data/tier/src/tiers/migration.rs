@@ -88,7 +88,7 @@ impl Tiers {
         if self.directories[from].spec.tier < self.directories[usize::from(to.0)].spec.tier {
             self.orders[from].swap_with_oldest(namespace, block);
         }
-        self.remove_from_order(block, &mut entry);
+        self.remove_from_order(block, &entry);
         self.orders[from].remove(namespace, block, RemovalCause::Removed);
         self.update_totals(block, &entry, false);
         self.update_short_flag(entry.info.dir);
@@ -96,7 +96,7 @@ impl Tiers {
         entry.info.opens = 0;
         entry.accesses.previous = None;
         self.update_totals(block, &entry, true);
-        self.add_to_order(block, &mut entry);
+        self.add_to_order(block, &entry);
         self.blocks.insert(block, entry);
         true
     }
@@ -107,12 +107,12 @@ impl Tiers {
         let Some(info) = self.get(from).filter(|info| info.stage == Stage::Committed && self.get(to).is_none()) else {
             return false;
         };
-        let Entry { access_bucket, rank, .. } = self.blocks[&from];
+        let Entry { is_oversized, access_bucket, rank, .. } = self.blocks[&from];
         self.remove(from);
         let info = BlockInfo { class: Class::Evictable, reserved_bytes: 0, opens: 0, is_extra: false, ..info };
-        let mut entry = Entry { info, expected_size: 0, is_in_order: false, access_bucket, accesses, rank };
+        let entry = Entry { info, expected_size: 0, is_oversized, access_bucket, accesses, rank };
         self.update_totals(to, &entry, true);
-        self.add_to_order(to, &mut entry);
+        self.add_to_order(to, &entry);
         self.blocks.insert(to, entry);
         true
     }

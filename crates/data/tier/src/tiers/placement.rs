@@ -85,7 +85,8 @@ impl Tiers {
 
     /// Returns the evictions needed to grow a cached block by `more_bytes` in its directory. Changes no state.
     pub fn place_more(&self, block: BlockId, more_bytes: u64) -> Result<Vec<Move>, AllocationError> {
-        let info = self.get(block).ok_or(AllocationError::Gone { block })?;
+        let entry = self.blocks.get(&block).ok_or(AllocationError::Gone { block })?;
+        let info = entry.info;
         let directory = &self.directories[usize::from(info.dir.0)];
         if !self.preserves_read_share(directory, more_bytes, info.class) {
             return Err(self.read_share_error(&[directory], block, more_bytes));
@@ -95,6 +96,17 @@ impl Tiers {
             .then_some("it was removed from the settings and is being drained");
         if let Some(reason) = directory.unwritable_reason().or(retiring_reason) {
             return Err(AllocationError::Shut { block, dir: info.dir, why: reason.to_owned() });
+        }
+        if self.would_overflow(entry, more_bytes) {
+            let tier = directory.spec.tier;
+            let free_bytes = directory.free_bytes();
+            return Err(AllocationError::NoRoom {
+                block,
+                need_bytes: more_bytes,
+                tier,
+                free_bytes,
+                evictable_bytes: 0,
+            });
         }
         plan(self, info.dir, more_bytes).ok_or_else(|| no_space_error(&[directory], block, more_bytes))
     }

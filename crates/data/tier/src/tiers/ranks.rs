@@ -45,7 +45,7 @@ impl Tiers {
             self.first_reads.push_back(self.adaptive.now);
         }
         let rank = self.adaptive.record(event, entry.rank, &pool, oldest_time);
-        if entry.is_in_order || rank.status != entry.rank.status {
+        if entry.is_in_order() || rank.status != entry.rank.status {
             self.update_entry(event.block, |entry| entry.rank = rank);
         } else if let Some(entry) = self.blocks.get_mut(&event.block) {
             // A warm read changes no total and no order.

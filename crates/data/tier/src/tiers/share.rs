@@ -31,7 +31,7 @@ impl Tiers {
             return;
         }
         self.orders.iter_mut().for_each(|order| *order = Groups::new(self.settings.eviction, &policies));
-        let mut evictable: Vec<_> = self.blocks.iter().filter(|(_, entry)| entry.is_in_order).collect();
+        let mut evictable: Vec<_> = self.blocks.iter().filter(|(_, entry)| entry.is_in_order()).collect();
         evictable.sort_unstable_by_key(|(_, entry)| entry.accesses.last);
         for (block, entry) in evictable {
             let info = &entry.info;
@@ -79,8 +79,12 @@ impl Tiers {
                 dir.low_watermark_bytes().min(self.eviction_threshold(dir)).saturating_sub(dir.allocated_bytes())
             })
             .sum();
-        let share_bytes = self.shares.get(&namespace).map_or(u64::MAX, |share| share.most.of(self.shareable_bytes()));
-        spare_bytes.min(share_bytes.saturating_sub(self.evictable_bytes(namespace)))
+        spare_bytes.min(self.limit_bytes(namespace).saturating_sub(self.evictable_bytes(namespace)))
+    }
+
+    /// Returns the maximum share of a namespace in bytes, or `u64::MAX` if it has no share.
+    pub(super) fn limit_bytes(&self, namespace: NamespaceIndex) -> u64 {
+        self.shares.get(&namespace).map_or(u64::MAX, |share| share.most.of(self.shareable_bytes()))
     }
 
     /// Returns the namespaces that exceed their maximum, each with the excess in bytes.

@@ -9,6 +9,7 @@ use types::{Monotonic, Ordinal};
 
 mod batches;
 mod migration;
+mod overflow;
 mod shares;
 
 fn block(container: u64, index: u64) -> BlockId {
