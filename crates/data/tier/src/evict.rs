@@ -17,7 +17,7 @@ mod s3fifo;
 mod tests;
 
 pub use adaptive::Mode;
-pub(crate) use adaptive::{Adaptive, Pool, Rank, Rules, Status, StatusBytes, Urgency};
+pub(crate) use adaptive::{Adaptive, Ageing, Pace, Pool, Rank, Rules, Status, StatusBytes, Urgency};
 pub(crate) use candidates::{Candidate, Candidates};
 pub(crate) use clock::{AccessClock, merge_distance};
 pub(crate) use ghosts::Ghosts;

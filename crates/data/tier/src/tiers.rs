@@ -565,7 +565,7 @@ impl Tiers {
             for Entry { info, rank, .. } in self.blocks.values().filter(|entry| entry.info.space == namespace) {
                 expected.used += info.resident_bytes;
                 if info.class == Class::Evictable {
-                    *expected.evictable.of_mut(rank.status) += info.resident_bytes;
+                    expected.evictable.add(rank.status, info.resident_bytes);
                 }
             }
             assert_eq!(*bytes, expected, "bytes of {namespace:?}");
@@ -657,7 +657,8 @@ impl Tiers {
         }
         adjust(&mut self.namespace_bytes[namespace].used, info.resident_bytes);
         if info.class == Class::Evictable {
-            adjust(self.namespace_bytes[namespace].evictable.of_mut(entry.rank.status), info.resident_bytes);
+            let count = if add { StatusBytes::add } else { StatusBytes::subtract };
+            count(&mut self.namespace_bytes[namespace].evictable, entry.rank.status, info.resident_bytes);
         }
     }
 
@@ -675,7 +676,7 @@ impl Tiers {
     fn remove_from_order(&mut self, block: BlockId, entry: &Entry) {
         if entry.is_in_order() {
             let dir = usize::from(entry.info.dir.0);
-            self.orders[dir].mark_unevictable(entry.info.space, block, entry.rank);
+            self.orders[dir].mark_unevictable(entry.info.space, block, entry.rank, entry.info.resident_bytes);
             self.extra.idle.remove(block);
             self.directories[dir].evictable_bytes -= entry.info.resident_bytes;
         }

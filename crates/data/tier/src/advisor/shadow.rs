@@ -109,12 +109,13 @@ impl ShadowCache {
 
         if self.candidates.is_ranked() {
             let event = AccessEvent { bytes: block.bytes, unread_bytes: 0, missed_bytes, ..*event };
-            block.rank = self.adaptive.record(&event, block.rank, &self.pool, self.candidates.oldest_time());
+            let oldest_age = self.candidates.oldest_age(self.adaptive.ageing(&self.pool));
+            block.rank = self.adaptive.record(&event, block.rank, &self.pool, oldest_age);
         }
         self.accesses += 1;
         let ShadowBlock { bytes, rank, .. } = block;
         self.candidates.mark_evictable(Candidate { block: event.block, bytes, last_access: self.accesses, rank });
-        *self.pool.bytes.of_mut(rank.status) += bytes;
+        self.pool.bytes.add(rank.status, bytes);
         self.blocks.insert(event.block, block);
         if self.pool.bytes.total() > self.high_bytes {
             self.evict(self.low_bytes);
@@ -146,8 +147,8 @@ impl ShadowCache {
     /// Takes a block out of the totals and the eviction order.
     fn take(&mut self, id: BlockId) -> Option<ShadowBlock> {
         let block = self.blocks.remove(&id)?;
-        *self.pool.bytes.of_mut(block.rank.status) -= block.bytes;
-        self.candidates.mark_unevictable(id, block.rank);
+        self.pool.bytes.subtract(block.rank.status, block.bytes);
+        self.candidates.mark_unevictable(id, block.rank, block.bytes);
         Some(block)
     }
 
@@ -170,9 +171,9 @@ impl ShadowCache {
             Candidates::Ranked(queues) => {
                 self.adaptive.halve_times();
                 for (id, block) in &mut self.blocks {
-                    queues.remove(*id, block.rank);
+                    queues.remove(*id, block.rank, block.bytes);
                     block.rank.time /= 2;
-                    queues.insert(*id, block.rank);
+                    queues.insert(*id, block.rank, block.bytes);
                 }
             }
         }

@@ -6,12 +6,15 @@
 //! Time is the number of bytes that clients have read, written and loaded. A *gap* is the time between two reads of a
 //! block. See `design/eviction.md`.
 
+mod ageing;
 mod history;
 mod queues;
 
+pub(crate) use ageing::{Ageing, Pace};
 pub(crate) use queues::{Queues, Rules, Urgency};
 
 use crate::access::{AccessEvent, AccessKind};
+use ageing::{Evidence, is_small};
 use history::History;
 use serde::{Deserialize, Serialize};
 use std::ops::AddAssign;
@@ -95,25 +98,38 @@ pub(crate) struct Rank {
     pub status: Status,
     /// The time of the block's last read, or of its arrival.
     pub time: u64,
-    /// How much of a new block has been read again within its first use. See [`REPEATS_PER_PASS`].
+    /// How much of a new block has been read again within its first use. See [`REPEATS_PER_PASS`]. For a reused block,
+    /// the number of its latest gaps that were all short.
     pub repeats: u16,
 }
 
 /// Cached bytes by [`Status`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct StatusBytes([u64; Status::ALL.len()]);
+pub(crate) struct StatusBytes {
+    by_status: [u64; Status::ALL.len()],
+    /// The part of the total that is in small blocks.
+    small: u64,
+}
 
 impl StatusBytes {
     pub fn of(&self, status: Status) -> u64 {
-        self.0[status as usize]
+        self.by_status[status as usize]
     }
 
-    pub fn of_mut(&mut self, status: Status) -> &mut u64 {
-        &mut self.0[status as usize]
+    /// Counts a block of `bytes`.
+    pub fn add(&mut self, status: Status, bytes: u64) {
+        self.by_status[status as usize] += bytes;
+        self.small += if is_small(bytes) { bytes } else { 0 };
+    }
+
+    /// Reverses [`StatusBytes::add`].
+    pub fn subtract(&mut self, status: Status, bytes: u64) {
+        self.by_status[status as usize] -= bytes;
+        self.small -= if is_small(bytes) { bytes } else { 0 };
     }
 
     pub fn total(&self) -> u64 {
-        self.0.iter().sum()
+        self.by_status.iter().sum()
     }
 
     fn never_reused(&self) -> u64 {
@@ -123,7 +139,8 @@ impl StatusBytes {
 
 impl AddAssign for StatusBytes {
     fn add_assign(&mut self, other: StatusBytes) {
-        self.0.iter_mut().zip(other.0).for_each(|(sum, bytes)| *sum += bytes);
+        self.by_status.iter_mut().zip(other.by_status).for_each(|(sum, bytes)| *sum += bytes);
+        self.small += other.small;
     }
 }
 
@@ -152,6 +169,7 @@ pub(crate) struct Adaptive {
     unknown_at: u64,
     /// The last time at which an evicted block returned.
     returned_at: u64,
+    evidence: Evidence,
     /// The time at the start of the previous period of [`SAME_USE_SECONDS`], and at that of the current one.
     period_starts: [u64; 2],
     period: u64,
@@ -170,6 +188,7 @@ impl Adaptive {
             loading_until: 0,
             unknown_at: 0,
             returned_at: 0,
+            evidence: Evidence::new(capacity_bytes),
             period_starts: [0; 2],
             period: 0,
         }
@@ -190,15 +209,15 @@ impl Adaptive {
         Rank { status, time: self.now, repeats: 0 }
     }
 
-    /// Returns the new rank of a cached block after `event`. `oldest_time` is the earliest time of an evictable
+    /// Returns the new rank of a cached block after `event`. `oldest_age` is the greatest age of an evictable
     /// block in `pool`.
-    pub fn record(&mut self, event: &AccessEvent, rank: Rank, pool: &Pool, oldest_time: Option<u64>) -> Rank {
+    pub fn record(&mut self, event: &AccessEvent, rank: Rank, pool: &Pool, oldest_age: Option<u64>) -> Rank {
         let margin = pool.capacity_bytes / MARGIN_DIVISOR;
         if !event.what.is_read() {
             self.unknown_at = self.now;
         }
         match event.what {
-            AccessKind::Found | AccessKind::Missed => self.record_read(event, rank, pool, oldest_time),
+            AccessKind::Found | AccessKind::Missed => self.record_read(event, rank, pool, oldest_age),
             AccessKind::Written => {
                 let rank = self.next_rank(rank.status, event.bytes);
                 // A job's input must not displace its output, which the next job reads.
@@ -224,6 +243,7 @@ impl Adaptive {
     pub fn record_eviction(&mut self, block: BlockId, rank: Rank, blocks: usize) {
         if rank.status != Status::Unread {
             self.history.insert(block, rank.time, self.now, blocks);
+            self.evidence.record_eviction(block, rank, self.now, blocks);
         }
     }
 
@@ -237,6 +257,7 @@ impl Adaptive {
         let kept_age = if has_few_unread { pool.capacity_bytes } else { 0 };
         Rules {
             mode: self.mode,
+            ageing: self.ageing(pool),
             window_start: self.now.saturating_sub(self.window(pool)),
             awaited_since,
             kept_since: awaited_since.min(self.now.saturating_sub(kept_age)),
@@ -254,6 +275,7 @@ impl Adaptive {
         self.typical_gap /= 2;
         self.unknown_at /= 2;
         self.returned_at /= 2;
+        self.evidence.halve_times();
         self.awaited_until = 0;
         self.loading_until = 0;
     }
@@ -267,9 +289,9 @@ impl Adaptive {
         self.window(pool).max((SAME_USE_BLOCKS * event.bytes).min(pool.capacity_bytes / MARGIN_DIVISOR))
     }
 
-    fn record_read(&mut self, event: &AccessEvent, rank: Rank, pool: &Pool, oldest_time: Option<u64>) -> Rank {
+    fn record_read(&mut self, event: &AccessEvent, rank: Rank, pool: &Pool, oldest_age: Option<u64>) -> Rank {
         let assessed = match rank.status {
-            Status::Unread => self.assess_first_read(event, rank, pool, oldest_time),
+            Status::Unread => self.assess_first_read(event, rank, pool, oldest_age),
             _ => self.assess_later_read(event, rank, pool),
         };
         let hit_bytes = event.read_bytes - event.missed_bytes;
@@ -279,11 +301,15 @@ impl Adaptive {
             Status::Rejected if event.unread_bytes > READAHEAD_BYTES.max(event.bytes / 8) => Status::Passing,
             other => other,
         };
-        Rank { repeats: u16::try_from(repeats).unwrap_or(u16::MAX), ..self.next_rank(status, event.read_bytes) }
+        let repeats = match status {
+            Status::Reused => self.record_reuse(event, rank, pool),
+            _ => u16::try_from(repeats).unwrap_or(u16::MAX),
+        };
+        Rank { repeats, ..self.next_rank(status, event.read_bytes) }
     }
 
     /// Decides whether a block that is read for the first time since it arrived may stay.
-    fn assess_first_read(&mut self, event: &AccessEvent, rank: Rank, pool: &Pool, oldest_time: Option<u64>) -> Status {
+    fn assess_first_read(&mut self, event: &AccessEvent, rank: Rank, pool: &Pool, oldest_age: Option<u64>) -> Status {
         let margin = pool.capacity_bytes / MARGIN_DIVISOR;
         let waited = self.now - rank.time;
         if waited > margin {
@@ -302,14 +328,18 @@ impl Adaptive {
         if is_same_use {
             return Status::Rejected;
         }
+        self.record_return(event, gap, pool);
         self.update_typical_gap(gap, event.bytes, pool);
+        // In a long run of returning blocks, the new data is the rest of their own first pass, and is needed next.
+        let has_unknown_arrivals = self.now <= self.unknown_at + margin;
         let replaces_new_data = match self.mode {
             Mode::Open => true,
-            Mode::Guarded => pool.bytes.never_reused() > pool.bytes.total() / 2 + margin / 2,
+            Mode::Guarded => has_unknown_arrivals && pool.bytes.never_reused() > pool.bytes.total() / 2 + margin / 2,
             Mode::Selective => pool.bytes.of(Status::New) > self.window(pool) + margin / 2,
         };
-        let idle_min = (self.typical_gap / 100 * STALE_GAP_PERCENT).clamp(gap + gap / 4, HOTTER_GAPS * gap);
-        if replaces_new_data || oldest_time.is_none_or(|time| self.now - time > idle_min) {
+        let idle_min = (self.typical_gap / 100 * STALE_GAP_PERCENT).clamp(gap, HOTTER_GAPS * gap);
+        let factor = self.ageing(pool).factor(Pace::of(rank, event.bytes));
+        if replaces_new_data || oldest_age.is_none_or(|age| age / factor > idle_min) {
             Status::Reused
         } else {
             Status::Rejected

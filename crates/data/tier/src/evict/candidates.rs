@@ -1,6 +1,6 @@
 //! A set of evictable blocks under one policy.
 
-use super::adaptive::{Queues, Rank, Rules, Urgency};
+use super::adaptive::{Ageing, Queues, Rank, Rules, Urgency};
 use super::clock::AccessClock;
 use super::policy::{Eviction, Policy, RemovalCause};
 use types::BlockId;
@@ -16,27 +16,27 @@ pub(crate) struct Candidate {
 
 pub(crate) enum Candidates {
     /// Sorts by the ranks that the adaptive policy gives to the blocks of all directories.
-    Ranked(Queues),
+    Ranked(Box<Queues>),
     /// Has a policy with its own state.
     Fixed(Box<dyn Policy>),
 }
 
 impl Candidates {
     pub fn new(eviction: Eviction, clock: AccessClock) -> Candidates {
-        eviction.policy(clock).map_or_else(|| Candidates::Ranked(Queues::default()), Candidates::Fixed)
+        eviction.policy(clock).map_or_else(|| Candidates::Ranked(Box::default()), Candidates::Fixed)
     }
 
     /// See [`Policy::mark_evictable`].
     pub fn mark_evictable(&mut self, Candidate { block, bytes, last_access, rank }: Candidate) {
         match self {
-            Candidates::Ranked(queues) => queues.insert(block, rank),
+            Candidates::Ranked(queues) => queues.insert(block, rank, bytes),
             Candidates::Fixed(policy) => policy.mark_evictable(block, bytes, last_access),
         }
     }
 
-    pub fn mark_unevictable(&mut self, block: BlockId, rank: Rank) {
+    pub fn mark_unevictable(&mut self, block: BlockId, rank: Rank, bytes: u64) {
         match self {
-            Candidates::Ranked(queues) => queues.remove(block, rank),
+            Candidates::Ranked(queues) => queues.remove(block, rank, bytes),
             Candidates::Fixed(policy) => policy.mark_unevictable(block),
         }
     }
@@ -72,10 +72,10 @@ impl Candidates {
         matches!(self, Candidates::Ranked(_))
     }
 
-    /// Returns the earliest time in the rank of a block, if the policy is adaptive.
-    pub fn oldest_time(&self) -> Option<u64> {
+    /// Returns the greatest age of a block, if the policy is adaptive.
+    pub fn oldest_age(&self, ageing: Ageing) -> Option<u64> {
         match self {
-            Candidates::Ranked(queues) => queues.oldest_time(),
+            Candidates::Ranked(queues) => queues.oldest_age(ageing),
             Candidates::Fixed(_) => None,
         }
     }

@@ -8,12 +8,13 @@
 //! Source: Cao et al., "Application-controlled file caching policies", 1994 (LRU-SP),
 //! <https://www.usenix.org/conference/usenix-summer-1994-technical-conference/application-controlled-file-caching-policies>
 
-use super::adaptive::{Rank, Rules, Urgency};
+use super::adaptive::{Ageing, Rank, Rules, Urgency};
 use super::candidates::{Candidate, Candidates};
 use super::clock::AccessClock;
 use super::order::Order;
 use super::policy::{Eviction, RemovalCause};
 use crate::tiers::NamespaceIndex;
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::iter::Peekable;
 use types::BlockId;
@@ -83,12 +84,13 @@ impl VictimCursor<'_> {
 }
 
 /// Chooses the group that loses the next block.
-fn best_offer(offers: &[Offer], time: impl Fn(BlockId) -> u64) -> Option<&Offer> {
+fn best_offer(offers: &[Offer], age: impl Fn(BlockId) -> u64) -> Option<&Offer> {
     let oldest = offers.iter().min_by_key(|offer| (offer.status, offer.oldest_access))?;
     if !oldest.is_ranked {
         return Some(oldest);
     }
-    offers.iter().filter(|offer| offer.is_ranked).min_by_key(|offer| (offer.status, offer.urgency, time(offer.block)))
+    let ranked = offers.iter().filter(|offer| offer.is_ranked);
+    ranked.min_by_key(|offer| (offer.status, offer.urgency, Reverse(age(offer.block))))
 }
 
 impl Group {
@@ -120,15 +122,15 @@ impl Groups {
         }
     }
 
-    pub fn mark_unevictable(&mut self, namespace: NamespaceIndex, block: BlockId, rank: Rank) {
+    pub fn mark_unevictable(&mut self, namespace: NamespaceIndex, block: BlockId, rank: Rank, bytes: u64) {
         let group = self.group_mut(namespace);
-        group.policy.mark_unevictable(block, rank);
+        group.policy.mark_unevictable(block, rank, bytes);
         group.by_access.remove(block);
     }
 
-    /// See [`Candidates::oldest_time`].
-    pub fn oldest_time(&self, namespace: NamespaceIndex) -> Option<u64> {
-        self.group(namespace).policy.oldest_time()
+    /// See [`Candidates::oldest_age`].
+    pub fn oldest_age(&self, namespace: NamespaceIndex, ageing: Ageing) -> Option<u64> {
+        self.group(namespace).policy.oldest_age(ageing)
     }
 
     pub fn remove(&mut self, namespace: NamespaceIndex, block: BlockId, cause: RemovalCause) {
@@ -162,12 +164,12 @@ impl Groups {
     /// the groups.
     ///
     /// `status` returns the status of a namespace with a share after it has lost the given number of bytes. `bytes`
-    /// returns the size of a block, `time` the time in its rank, and `rules` the rules for a group.
+    /// returns the size of a block, `age` its age, and `rules` the rules for a group.
     pub fn victims<'a>(
         &'a self,
         status: impl Fn(NamespaceIndex, u64) -> ShareStatus + 'a,
         bytes: impl Fn(BlockId) -> u64 + Copy + 'a,
-        time: impl Fn(BlockId) -> u64 + 'a,
+        age: impl Fn(BlockId) -> u64 + 'a,
         rules: impl Fn(Option<NamespaceIndex>) -> Rules,
     ) -> Victims<'a> {
         if self.dedicated.is_empty() {
@@ -183,7 +185,7 @@ impl Groups {
         Box::new(std::iter::from_fn(move || {
             let offers = cursors.iter_mut().enumerate().filter_map(|(index, cursor)| cursor.offer(index, &status));
             let offers: Vec<Offer> = offers.collect();
-            let cursor = &mut cursors[best_offer(&offers, &time)?.cursor];
+            let cursor = &mut cursors[best_offer(&offers, &age)?.cursor];
             cursor.accesses.next();
             cursor.victims.next().inspect(|(_, block)| cursor.evicted_bytes += bytes(*block))
         }))

@@ -2,7 +2,7 @@
 
 use super::{Class, NamespaceIndex, Tiers};
 use crate::access::AccessEvent;
-use crate::evict::{Eviction, Mode, Pool, Rules, ShareStatus, Status, StatusBytes, Urgency};
+use crate::evict::{Ageing, Eviction, Mode, Pool, Rules, ShareStatus, Status, StatusBytes, Urgency};
 use types::{BlockId, DirIndex};
 
 /// A namespace replaces its own blocks once it is within 1/N of its maximum share.
@@ -36,15 +36,15 @@ impl Tiers {
             return;
         }
         let pool = self.pool(Some(namespace));
-        let mut oldest_time = None;
+        let mut oldest_age = None;
         if entry.rank.status == Status::Unread && event.what.is_read() {
-            oldest_time = self.oldest_rival(namespace);
+            oldest_age = self.oldest_rival(namespace, self.adaptive.ageing(&pool));
             if self.first_reads.len() == SAMPLED_READS {
                 self.first_reads.pop_front();
             }
             self.first_reads.push_back(self.adaptive.now);
         }
-        let rank = self.adaptive.record(event, entry.rank, &pool, oldest_time);
+        let rank = self.adaptive.record(event, entry.rank, &pool, oldest_age);
         if entry.is_in_order() || rank.status != entry.rank.status {
             self.update_entry(event.block, |entry| entry.rank = rank);
         } else if let Some(entry) = self.blocks.get_mut(&event.block) {
@@ -159,9 +159,9 @@ impl Tiers {
         Pool { capacity_bytes: limit_bytes.unwrap_or_else(|| self.shareable_bytes()), bytes }
     }
 
-    /// Returns the earliest time of a block that a block of `namespace` could replace.
-    fn oldest_rival(&self, namespace: NamespaceIndex) -> Option<u64> {
-        let times = |rival| self.orders.iter().filter_map(move |groups| groups.oldest_time(rival));
-        self.rivals(Some(namespace)).flat_map(times).min()
+    /// Returns the greatest age of a block that a block of `namespace` could replace.
+    fn oldest_rival(&self, namespace: NamespaceIndex, ageing: Ageing) -> Option<u64> {
+        let ages = |rival| self.orders.iter().filter_map(move |groups| groups.oldest_age(rival, ageing));
+        self.rivals(Some(namespace)).flat_map(ages).max()
     }
 }

@@ -1,8 +1,8 @@
 //! Per-namespace cache guarantees, limits and eviction policies.
 
-use super::{NamespaceIndex, Tiers};
+use super::{Entry, NamespaceIndex, Tiers};
 use crate::directory::Permille;
-use crate::evict::{Eviction, Groups, NamespacePolicies, Rules, ShareStatus, Urgency};
+use crate::evict::{Eviction, Groups, NamespacePolicies, Pace, Rules, ShareStatus, Urgency};
 use std::collections::BTreeMap;
 use types::{BlockId, DirIndex};
 
@@ -60,8 +60,12 @@ impl Tiers {
         rules: impl Fn(Option<NamespaceIndex>) -> Rules,
     ) -> Box<dyn Iterator<Item = (Urgency, BlockId)> + '_> {
         let status = |namespace, evicted_bytes| self.share_status(namespace, evicted_bytes);
-        let time = |block| self.blocks[&block].rank.time;
-        let victims = self.orders[usize::from(dir.0)].victims(status, self.sizes(), time, rules);
+        let ageing = rules(None).ageing;
+        let age = move |block| {
+            let Entry { info, rank, .. } = &self.blocks[&block];
+            ageing.age(Pace::of(*rank, info.resident_bytes), rank.time)
+        };
+        let victims = self.orders[usize::from(dir.0)].victims(status, self.sizes(), age, rules);
         let cooled = self.extra.cooled(dir).map(|block| (Urgency::Rejected, block));
         Box::new(cooled.chain(victims.filter(|(_, block)| !self.extra.has_cooled(*block))))
     }

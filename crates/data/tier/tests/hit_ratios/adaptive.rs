@@ -365,3 +365,31 @@ fn tiny_set_is_reused_after_many_passes_or_a_pause_but_not_by_ranks_in_step() {
     full.scan(200);
     assert_eq!([looped, paused, in_step].map(|data| full.read(&data)), [0.0, 0.0, 100.0]);
 }
+
+#[test]
+fn scan_by_two_ranks_is_one_use_in_a_cache_of_many_blocks() {
+    let mut full = FullCache::with_directories(Filler::Scanned, &[0; 10]);
+    let hot = full.data_set(40);
+    full.read(&hot.repeat(2));
+    let scan = full.data_set(150);
+    scan.chunks(6).for_each(|batch| _ = full.read(&batch.repeat(2)));
+    assert_eq!(full.read(&hot), 0.0);
+}
+
+#[test]
+fn scan_by_slow_readers_is_one_use() {
+    let mut full = FullCache::new(Filler::Scanned);
+    let hot = full.data_set(40);
+    full.read(&hot.repeat(2));
+    let scan = full.data_set(200);
+    scan.chunks(10).for_each(|batch| full.put(&batch.repeat(2), AccessKind::Missed));
+    assert_eq!(full.read(&hot), 0.0);
+}
+
+#[test]
+fn epochs_over_sixteen_times_the_cache_still_use_it() {
+    let mut full = FullCache::with_directories(Filler::Scanned, &[0, 0]);
+    let data = full.data_set(1600);
+    let fetched = full.train(|full| full.read(&data));
+    assert!(fetched <= 97.0, "{fetched:.1}%");
+}

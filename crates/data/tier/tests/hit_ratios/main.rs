@@ -3,6 +3,7 @@
 
 mod adaptive;
 mod advisor;
+mod ageing;
 mod cache;
 mod workloads;
 

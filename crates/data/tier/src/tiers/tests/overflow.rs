@@ -97,3 +97,21 @@ fn block_that_exceeds_the_cache_gets_half_of_a_cache_of_reused_data() {
 fn block_that_fits_is_cached_whole_as_a_load_requires() {
     assert_eq!(fill_in_steps(&mut with_hot_set(&[CAPACITY]), 1, 900, Stage::Committed), 900);
 }
+
+#[test]
+fn large_block_that_is_evicted_between_two_ranges_does_not_count_as_reused() {
+    let mut tiers = with_hot_set(&[CAPACITY]);
+    let large = block(1, 1_000);
+    for range in 0..2 {
+        let bytes = fill_in_steps(&mut tiers, 1, 1_500, Stage::Committed);
+        tiers.record(&AccessEvent {
+            bytes,
+            length: 1_500,
+            ..AccessEvent::whole(large, AccessKind::Missed, STEP_BYTES)
+        });
+        let evicted = put(&mut tiers, block(1, 200 + range), 10 * SMALL_BYTES, Class::Evictable);
+        assert!(evicted.expect("the block fits").contains(&large), "after range {range}");
+        assert_eq!(hot_blocks(&tiers), 40, "after range {range}");
+        tiers.remove(block(1, 200 + range));
+    }
+}
