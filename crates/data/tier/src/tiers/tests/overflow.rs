@@ -102,16 +102,15 @@ fn block_that_fits_is_cached_whole_as_a_load_requires() {
 fn large_block_that_is_evicted_between_two_ranges_does_not_count_as_reused() {
     let mut tiers = with_hot_set(&[CAPACITY]);
     let large = block(1, 1_000);
-    for range in 0..2 {
-        let bytes = fill_in_steps(&mut tiers, 1, 1_500, Stage::Committed);
-        tiers.record(&AccessEvent {
-            bytes,
-            length: 1_500,
-            ..AccessEvent::whole(large, AccessKind::Missed, STEP_BYTES)
-        });
-        let evicted = put(&mut tiers, block(1, 200 + range), 10 * SMALL_BYTES, Class::Evictable);
-        assert!(evicted.expect("the block fits").contains(&large), "after range {range}");
-        assert_eq!(hot_blocks(&tiers), 40, "after range {range}");
-        tiers.remove(block(1, 200 + range));
-    }
+    let read_range = |tiers: &mut Tiers| {
+        let bytes = fill_in_steps(tiers, 1, 1_500, Stage::Committed);
+        let range = AccessEvent::whole(large, AccessKind::Missed, STEP_BYTES);
+        tiers.record(&AccessEvent { bytes, length: 1_500, ..range });
+    };
+    read_range(&mut tiers);
+    let evicted = put(&mut tiers, block(1, 200), 10 * SMALL_BYTES, Class::Evictable).expect("the block fits");
+    assert!(evicted.contains(&large), "{evicted:?}");
+    read_range(&mut tiers);
+    assert_eq!(tiers.blocks[&large].rank.status, Status::Rejected);
+    assert_eq!(hot_blocks(&tiers), 40);
 }
