@@ -45,12 +45,23 @@ STORE_TIMEOUT_SECONDS = 300
 
 
 def everyday(run: Run) -> Iterator[Figure]:
-    return compare(run, Workload(run).everyday, EVERYDAY_TARGETS)
+    return compare(run, SYSTEMS, Workload(run).everyday, EVERYDAY_TARGETS)
 
 
-def compare(run: Run, steps_at: Callable[[Path], list[Step]], targets: list[Target]) -> Iterator[Figure]:
+def conditional_deletes(run: Run) -> Iterator[Figure]:
+    """MinIO ignores the condition of a delete. Without another writer, it responds as a store that enforces it."""
+    flag = "--attribute=goosefs.underfs.s3.conditions.enforced=true"
+    systems: dict[str, System] = {OURS: lambda run: bucket_mounts.mount_goosefs(run, flag), "s3fs": SYSTEMS["s3fs"]}
+    return compare(run, systems, Workload(run).removal, [Target(steps.REMOVE, "s3fs", 0.6)])
+
+
+def compare(
+    run: Run, systems: dict[str, System], steps_at: Callable[[Path], list[Step]], targets: list[Target]
+) -> Iterator[Figure]:
     names = []
     for name in harness.selected_systems({name: name for name in SYSTEMS}):
+        if name not in systems:
+            continue
         if name in PROGRAMS and not shutil.which(PROGRAMS[name]):
             yield Figure(name, f"skipped: {PROGRAMS[name]} was not found")
         else:
@@ -62,7 +73,7 @@ def compare(run: Run, steps_at: Callable[[Path], list[Step]], targets: list[Targ
             with contextlib.ExitStack() as cleanup:
                 cleanup.callback(delete_output, run.bucket)
                 branch = run.branch(cleanup)
-                for step, outcome in run_steps(branch, SYSTEMS[name], steps_at):
+                for step, outcome in run_steps(branch, systems[name], steps_at):
                     results[step.name][name].add(outcome)
     yield from figures(results, targets)
 
@@ -119,4 +130,4 @@ def delete_output(bucket: Bucket) -> None:
 
 
 if __name__ == "__main__":
-    harness.main({"everyday": everyday})
+    harness.main({"everyday": everyday, "conditional-deletes": conditional_deletes})

@@ -73,6 +73,9 @@ class Workload:
     def everyday(self, root: Path) -> list[Step]:
         return [*self._listings(root), *self._epochs(root), *self._large_reads(root), *self._changes(root)]
 
+    def removal(self, root: Path) -> list[Step]:
+        return [self._copy(root), self._remove(root)]
+
     def _listings(self, root: Path) -> list[Step]:
         def shows_every_file(output: str) -> bool:
             rows = [line.split() for line in output.splitlines() if line.startswith("-")]
