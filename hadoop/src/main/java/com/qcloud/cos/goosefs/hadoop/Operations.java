@@ -144,20 +144,37 @@ class Operations {
     if (isRoot(source)) {
       return false;
     }
-    String destination = isDirectory(target) ? child(target, source.substring(source.lastIndexOf('/') + 1)) : target;
+    String inside = child(target, source.substring(source.lastIndexOf('/') + 1));
     try {
-      if (destination.equals(source)) {
-        status(source);
-      } else if (destination.startsWith(source + "/")) {
-        return false;
-      } else {
-        rename(source, destination, false);
+      if (target.equals(source) || inside.equals(source)) {
+        return moveExactly(source, isDirectory(target) ? inside : target);
       }
-      return true;
+      // The rename looks up its target anyway, and that is usually free.
+      try {
+        return moveExactly(source, target);
+      } catch (FileAlreadyExistsException e) {
+        if (!isDirectory(target)) {
+          throw e;
+        }
+        return moveExactly(source, inside);
+      }
     } catch (FileNotFoundException | FileAlreadyExistsException e) {
-      Log.LOG.debug("Cannot rename {} to {}", source, destination, e);
+      Log.LOG.debug("Cannot rename {} to {}", source, target, e);
       return false;
     }
+  }
+
+  /** Returns false if the destination lies below the source. */
+  private boolean moveExactly(String source, String destination) throws IOException {
+    if (destination.startsWith(source + "/")) {
+      return false;
+    }
+    if (destination.equals(source)) {
+      status(source);
+    } else {
+      rename(source, destination, false);
+    }
+    return true;
   }
 
   /** Renames to exactly this target, and replaces it in the same step if allowed. */
