@@ -53,6 +53,7 @@ def start_directory_rename(cluster):
 
 def load_directory(cluster, bucket):
     bucket.put("d/f", b"ours")
+    assert names(cluster, "/data", "-f") == ["d", "source"]
     assert names(cluster, "/data/d") == ["f"]
 
 
@@ -92,6 +93,8 @@ def test_the_round_trips_of_a_directory_rename(cluster, bucket, proxy, is_enforc
     load_directory(cluster, bucket)
     rounds = [
         ["HeadObject d_$folder$", "HeadObject e", "ListObjects d/", "ListObjects e/"],
+        # The listings of an unknown store may lag, so a marker that they omit is looked up.
+        ["HeadObject d/"],
         *([] if is_enforcing else [["ListObjects e/"]]),
         ["HeadObject d/f"],
         ["CopyObject e/f"],
@@ -186,11 +189,112 @@ def test_a_rename_over_a_file_keeps_an_object_written_after_its_lookups(bucket, 
     assert bucket.contents() == {"source": b"ours", "target": b"old"} | {key: b"theirs"}
 
 
-def test_a_repeated_delete_keeps_an_object_written_after_its_first_attempt(cluster, bucket, proxy):
-    held = proxy.hold("DeleteObjects", after=True)
-    command = cluster.spawn("fs", "rm", "/data/source")
-    held.wait()
+def start_delete(cluster):
+    return cluster.spawn("fs", "rm", "/data/source")
+
+
+def rewrite_in_a_later_second(bucket, data):
+    """Writes the object `source` with a later time than any that GooseFS knows for it."""
+    now = time.time()
+
+    def rewrite():
+        bucket.put("source", data)
+        return bucket.head("source")["LastModified"].timestamp() > now
+
+    eventually(rewrite)
+
+
+@pytest.fixture(params=["listed", "written"])
+def known_source(request, cluster, proxy):
+    """GooseFS knows the time of a listed object, but only estimates that of its own write."""
+    if request.param == "written":
+        (request.getfixturevalue("mount") / "source").write_bytes(b"ours")
+        proxy.clear()
+
+
+def test_the_round_trips_of_a_delete(cluster, bucket, proxy, known_source, is_enforcing):
+    rounds = [*([] if is_enforcing else [["HeadObject source"]]), ["DeleteObjects source"]]
+    check_rounds(proxy, lambda: start_delete(cluster), rounds)
+    assert bucket.keys() == [] and names(cluster, "/data") == []
+
+
+@only_enforcing
+def test_a_delete_takes_a_version_that_was_written_before_the_call(cluster, bucket, proxy):
     bucket.put("source", b"theirs")
+    rounds = [["DeleteObjects source"], ["HeadObject source"], ["DeleteObjects source"]]
+    check_rounds(proxy, lambda: start_delete(cluster), rounds)
+    assert bucket.keys() == [] and names(cluster, "/data") == []
+
+
+def test_a_delete_succeeds_if_the_object_is_already_gone(cluster, bucket, proxy, is_enforcing):
+    bucket.delete("source")
+    assert start_delete(cluster).wait() == 0
+    assert requests(proxy) == ("1D" if is_enforcing else "1H") and names(cluster, "/data") == []
+
+
+@pytest.mark.parametrize("is_executed", [False, True])
+def test_a_delete_is_repeated_after_a_failure(cluster, bucket, proxy, known_source, is_executed):
+    with proxy.refuse("DeleteObjects", status=500, code="InternalError", times=1, after=is_executed):
+        assert start_delete(cluster).wait() == 0
+    assert bucket.keys() == [] and names(cluster, "/data") == []
+
+
+@pytest.mark.parametrize("data", [b"theirs", b"ours"])
+def test_a_repeated_delete_keeps_an_object_written_after_its_first_attempt(
+    cluster, bucket, proxy, known_source, is_enforcing, data
+):
+    held = proxy.hold("DeleteObjects", after=True)
+    command = start_delete(cluster)
+    held.wait()
+    rewrite_in_a_later_second(bucket, data)
+    held.discard()
+    # Without a first lookup, the call cannot tell that the object is newer than itself.
+    assert command.wait() == (1 if is_enforcing else 0)
+    assert bucket.contents() == {"source": data}
+    assert len(proxy.requests("DeleteObjects")) == 1
+    if is_enforcing:
+        assert start_delete(cluster).wait() == 0
+        assert bucket.keys() == []
+
+
+@only_enforcing
+def test_a_repeated_delete_of_an_unexpected_version_keeps_a_third_one(cluster, bucket, proxy):
+    bucket.put("source", b"second")
+    held = proxy.hold("DeleteObjects", after=True, skip=1)
+    command = start_delete(cluster)
+    held.wait()
+    bucket.put("source", b"third")
     held.discard()
     assert command.wait() == 0
-    assert bucket.contents() == {"source": b"theirs"}
+    assert bucket.contents() == {"source": b"third"}
+
+
+@only_enforcing
+def test_a_delete_whose_caller_has_left_takes_no_other_version(cluster, bucket, proxy):
+    with proxy.hold("DeleteObjects", times=1) as held:
+        command = start_delete(cluster)
+        held.wait()
+        command.kill()
+        command.wait()
+        bucket.put("source", b"theirs")
+        # The master has noticed the closed connection by the time that it has served another command.
+        assert names(cluster, "/data") == ["source"]
+    # A rename waits until the delete has ended.
+    assert start_rename(cluster).wait() == 0
+    assert bucket.contents() == {"target": b"theirs"}
+
+
+@only_enforcing
+@pytest.mark.parametrize("rewrite", [None, b"theirs", b"ours"])
+def test_a_delete_resumes_after_a_crash_and_keeps_a_later_object(cluster, bucket, proxy, rewrite):
+    held = proxy.hold("DeleteObjects")
+    command = start_delete(cluster)
+    held.wait()
+    command.kill()
+    cluster.kill()
+    held.discard()
+    if rewrite:
+        rewrite_in_a_later_second(bucket, rewrite)
+    cluster.start()
+    assert (start_rename(cluster).wait() == 0) == bool(rewrite)
+    assert bucket.contents() == ({"target": rewrite} if rewrite else {})

@@ -98,10 +98,10 @@ class Rig:
         self._mounts = contextlib.ExitStack()
         self._callers: list[Caller] = []
 
-    def start(self, bucket: Bucket, endpoint: str) -> None:
+    def start(self, bucket: Bucket, endpoint: str, *flags: str) -> None:
         self.cluster.start()
         part_size = f"--attribute=fs.s3a.multipart.size={PART_BYTES}"
-        self.cluster.mount("data", f"s3://{bucket.name}/", endpoint, part_size)
+        self.cluster.mount("data", f"s3://{bucket.name}/", endpoint, part_size, *flags)
         self.gateway = Endpoint.create_key(self.cluster.cli, local_port(self.cluster), getpass.getuser())
         self.s3 = self.gateway.client()
         self._mount()

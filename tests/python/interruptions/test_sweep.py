@@ -42,6 +42,15 @@ def test_no_interruption_loses_content(start_sweep, interruption):
     assert {outcome.case.operation for outcome in outcomes} == set(OPERATIONS)
 
 
+@pytest.mark.full
+@pytest.mark.parametrize("interruption", Interruption, ids=lambda interruption: interruption.name.lower())
+def test_no_interruption_loses_content_where_conditions_replace_lookups(start_sweep, interruption):
+    sweep = start_sweep(is_enforcing=True)
+    operations = [each for each in OPERATIONS if each.name.startswith(("mount: rename", "mount: delete"))]
+    cases = sweep.plan(operations, [interruption])
+    check(cases, sweep.run(cases))
+
+
 def test_the_sweep_finds_that_release_0_5_deletes_sources_whose_copies_were_removed(start_sweep, old_binary):
     sweep = start_sweep(old_binary)
     renames = [operation for operation in OPERATIONS if operation.name == "mount: rename a tree"]

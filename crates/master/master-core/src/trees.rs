@@ -7,7 +7,10 @@
 use super::intents::retry_delay;
 use super::{Core, Now, Origin, TaskError, TaskId, TaskOutput, TreeTask, UfsTask};
 use master_shared::error::Error;
-use meta::{AdvanceTree, AfterListing, FailureCause, Intent, Op, TreeFailure, TreeOperation, TreePhase, TreeStep};
+use meta::{
+    AdvanceTree, AfterListing, FailureCause, Intent, ManifestPage, Op, RecordedObject, TreeFailure, TreeOperation,
+    TreePhase, TreeStep,
+};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use types::{ErrorKind, IntentId, Monotonic, Reason};
@@ -33,6 +36,10 @@ struct Run {
     last_copies: Option<TreeStep>,
     /// Why a committed rename must not delete its source.
     keeps_source: Option<TreeFailure>,
+    /// Whether an earlier leader began the operation.
+    is_inherited: bool,
+    /// What a delete has found in place of the version that it presumed. This replaces the manifest, but only in memory.
+    relisted: Option<Vec<RecordedObject>>,
 }
 
 /// The tree operations that this leader drives.
@@ -77,7 +84,8 @@ impl Core {
         self.shared.uploads.lock().fence(id, intent.mount, &tree.source.key);
         // Nothing in the store is changed until the listing is in the log.
         let not_before = resume_at.filter(|_| !matches!(tree.phase, TreePhase::Listing { .. })).unwrap_or_default();
-        let run = Run { not_before, is_in_doubt: resume_at.is_some(), ..Run::default() };
+        let is_inherited = resume_at.is_some();
+        let run = Run { not_before, is_in_doubt: is_inherited, is_inherited, ..Run::default() };
         self.trees.runs.insert(id, run);
         true
     }
@@ -138,6 +146,8 @@ impl Core {
         if let Some(failure) = run.keeps_source.take() {
             return self.journal_step(now, id, TreeStep::Stop, Some(failure));
         }
+        let is_inherited = run.is_inherited;
+        let relisted = run.relisted.clone();
         if tree.phase == (TreePhase::Listing { after: None }) {
             if self.shared.uploads.lock().may_complete(intent.mount, &tree.source.key, now.mono) {
                 return;
@@ -147,11 +157,15 @@ impl Core {
                 return self.journal_step(now, id, empty_listing, None);
             }
         }
-        let page = tree.current_page(&self.shared.state.latest(), id);
+        let page = match relisted {
+            Some(objects) => Ok(ManifestPage { after: None, objects }),
+            None => tree.current_page(&self.shared.state.latest(), id),
+        };
         match page {
             Ok(page) => {
                 let Intent { mount, operation, .. } = *intent;
-                let task = TreeTask { mount, tree: tree.clone(), operation, page, is_retry, has_caller: is_wanted };
+                let tree = tree.clone();
+                let task = TreeTask { mount, tree, operation, page, is_retry, has_caller: is_wanted, is_inherited };
                 let task = self.start_ufs_task(UfsTask::Tree(Box::new(task)));
                 self.trees.tasks.insert(task, id);
                 self.trees.runs.entry(id).or_default().is_busy = true;
@@ -198,13 +212,19 @@ impl Core {
         let is_wanted = self.is_wanted(id);
         let level = self.namespace.counters().rules;
         let commits_unwanted = matches!(&result, Ok(TaskOutput::Tree(step, _)) if self.commits_unwanted(id, step));
+        let is_deleting =
+            tree_of(&self.namespace, id).is_some_and(|(_, tree)| matches!(tree.phase, TreePhase::Deleting { .. }));
         let Some(run) = self.trees.runs.get_mut(&id) else { return };
         let failures = run.failures + 1;
-        *run = Run::default();
+        *run = Run { is_inherited: run.is_inherited, relisted: run.relisted.take(), ..Run::default() };
         match result {
             // The caller's request may have returned before the store produced this listing, so the listing is
             // discarded.
             Ok(TaskOutput::Tree(TreeStep::Listed { .. }, _)) if !is_wanted => {}
+            Ok(TaskOutput::Tree(TreeStep::Listed { objects, .. }, _)) if is_deleting => {
+                run.relisted = Some(objects);
+                self.drive_tree(now, id);
+            }
             Ok(TaskOutput::Tree(step, _)) if commits_unwanted => run.last_copies = Some(step),
             Ok(TaskOutput::Tree(step, error)) => {
                 run.is_in_doubt = error.as_ref().is_some_and(TaskError::is_transient);

@@ -99,6 +99,8 @@ pub struct TreeTask {
     /// Whether an earlier attempt at this step may have changed the store.
     pub is_retry: bool,
     pub has_caller: bool,
+    /// Whether an earlier leader began the operation.
+    pub is_inherited: bool,
 }
 
 /// The position at which a page of a listing starts.

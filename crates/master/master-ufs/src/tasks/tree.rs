@@ -9,6 +9,7 @@ mod delete;
 mod list;
 mod native;
 mod omitted;
+mod presumed;
 
 use super::{Stores, not_leader, parse, store_error};
 use crate::lag::CONCURRENT_LOOKUPS;
@@ -59,7 +60,7 @@ pub(super) async fn run(stores: &Stores, task: &TreeTask) -> Result<TaskOutput, 
         TreePhase::Listing { after } => step.list(after.as_deref()).await,
         TreePhase::Renaming => step.rename_natively(task).await,
         TreePhase::Copying { .. } => step.copy(task).await,
-        TreePhase::Deleting { .. } => step.delete_sources().await,
+        TreePhase::Deleting { .. } => step.delete_sources(task).await,
         TreePhase::RollingBack { .. } => step.delete_copies().await,
         TreePhase::Renewing { .. } | TreePhase::Pruning { .. } => unreachable!("these phases change only metadata"),
     }?;

@@ -5,7 +5,7 @@ use crate::lag::CONCURRENT_LOOKUPS;
 use crate::tasks::{parse, store_error};
 use futures::future::{join_all, try_join};
 use futures::{StreamExt, TryStreamExt, stream};
-use master_shared::ufs_task::{TaskError, TaskOutput};
+use master_shared::ufs_task::{TaskError, TaskOutput, TreeTask};
 use meta::{DeleteScope, ObjectRole, RecordedVersion, TreeKind, TreePhase, TreeStep};
 use std::collections::BTreeSet;
 use types::{ErrorKind, Quirk, Reason};
@@ -15,7 +15,10 @@ use ufs::{Failure, ObjectVersion, UfsError};
 const BULK_OBJECTS: usize = 250;
 
 impl Step<'_> {
-    pub(super) async fn delete_sources(&self) -> Result<TaskOutput, TaskError> {
+    pub(super) async fn delete_sources(&self, task: &TreeTask) -> Result<TaskOutput, TaskError> {
+        if let Some(presumed) = self.presumed_in_manifest() {
+            return self.delete_presumed(task, &presumed).await;
+        }
         // A file that this call has just copied needs no check.
         if self.tree.target().is_some() && !self.is_first_on_file {
             return self.delete_copied_sources().await;
@@ -89,7 +92,7 @@ impl Step<'_> {
 
     /// Returns whether the call deletes a file in a bucket, whichever version it has. A second lookup could only find an
     /// object that was written during the call, which the first lookup might just as well have recorded.
-    fn deletes_any_version(&self) -> bool {
+    pub(super) fn deletes_any_version(&self) -> bool {
         let is_unconditional =
             matches!(self.tree.kind, TreeKind::Delete(DeleteScope::Empty | DeleteScope::Listed | DeleteScope::All));
         if !is_unconditional || self.store.capabilities().directories {
@@ -142,7 +145,7 @@ impl Step<'_> {
         }
     }
 
-    async fn delete(
+    pub(super) async fn delete(
         &self,
         current: Vec<Option<ObjectVersion>>,
         may_delete: impl Fn(usize, &ObjectVersion) -> bool,

@@ -1,6 +1,6 @@
 //! Lists the next page of a manifest.
 
-use super::{PAGE_OBJECTS, Step, recorded};
+use super::{PAGE_OBJECTS, Step, at_key, recorded};
 use crate::rename_lookups::KnownResponses;
 use crate::tasks::lookup::folder_marker;
 use crate::tasks::{parse, store_error};
@@ -17,6 +17,12 @@ const SAMPLE_OBJECTS: usize = 32;
 
 impl Step<'_> {
     pub(super) async fn list(&self, after: Option<&str>) -> Result<TaskOutput, TaskError> {
+        let Some(presumed) = self.presumed() else { return self.list_from_store(after).await };
+        let objects = vec![record(at_key(&self.tree.source.key, &presumed.version))];
+        Ok(TaskOutput::Tree(TreeStep::Listed { objects, next: AfterListing::Complete }, None))
+    }
+
+    pub(super) async fn list_from_store(&self, after: Option<&str>) -> Result<TaskOutput, TaskError> {
         let is_native = self.tree.target().is_some() && self.store.capabilities().rename;
         let limit = if is_native { SAMPLE_OBJECTS } else { PAGE_OBJECTS };
         let (page, folder, replaced) = match after {
