@@ -157,6 +157,7 @@ impl Core {
                 return self.journal_step(now, id, empty_listing, None);
             }
         }
+        let is_relisted = relisted.is_some();
         let page = match relisted {
             Some(objects) => Ok(ManifestPage { after: None, objects }),
             None => tree.current_page(&self.shared.state.latest(), id),
@@ -165,7 +166,8 @@ impl Core {
             Ok(page) => {
                 let Intent { mount, operation, .. } = *intent;
                 let tree = tree.clone();
-                let task = TreeTask { mount, tree, operation, page, is_retry, has_caller: is_wanted, is_inherited };
+                let has_caller = is_wanted;
+                let task = TreeTask { mount, tree, operation, page, is_retry, has_caller, is_inherited, is_relisted };
                 let task = self.start_ufs_task(UfsTask::Tree(Box::new(task)));
                 self.trees.tasks.insert(task, id);
                 self.trees.runs.entry(id).or_default().is_busy = true;

@@ -101,6 +101,8 @@ pub struct TreeTask {
     pub has_caller: bool,
     /// Whether an earlier leader began the operation.
     pub is_inherited: bool,
+    /// Whether `page` comes from a lookup that has followed the refusal of a presumed version.
+    pub is_relisted: bool,
 }
 
 /// The position at which a page of a listing starts.

@@ -16,7 +16,8 @@ const BULK_OBJECTS: usize = 250;
 
 impl Step<'_> {
     pub(super) async fn delete_sources(&self, task: &TreeTask) -> Result<TaskOutput, TaskError> {
-        if let Some(presumed) = self.presumed_in_manifest() {
+        // A store that refuses the version which it has just shown must not be asked again and again.
+        if let Some(presumed) = self.presumed_in_manifest().filter(|_| !task.is_relisted) {
             return self.delete_presumed(task, &presumed).await;
         }
         // A file that this call has just copied needs no check.
