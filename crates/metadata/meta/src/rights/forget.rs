@@ -5,6 +5,7 @@ use super::inherit::Inheritance;
 use super::table::held_table;
 use super::{Priority, Remembered, RightsTable, TableHolder, TableId, rights_table, rights_usage};
 use crate::access::Access;
+use crate::entry::LEVEL_PRIVATE_DIRECTORIES;
 use crate::op::close_stream::may_stream;
 use crate::read::children;
 use crate::record::Inode;
@@ -12,12 +13,14 @@ use crate::step::{Removal, Step};
 use crate::store::{Read, StoreError};
 use crate::system::SystemDirectory;
 use crate::walk::ResolvedInode;
-use types::{Acl, MountId, Name};
+use types::{Acl, IntentId, MountId, Name};
 
 /// The maximum number of inodes below a directory that one log entry forgets.
 pub const FORGOTTEN_INODES_MAX: usize = 1_000;
 /// Records that lead to other records may exceed their capacity by an eighth of the limit, and at least by this many.
 const HOLDER_ALLOWANCE_MIN: u64 = 256;
+/// The tables of a copied tree have no inode to take their ids from. These start above all inode ids.
+const FIRST_COPY_TABLE: u64 = 1 << 63;
 
 /// An inode below the top of a tree.
 struct Descendant {
@@ -80,9 +83,16 @@ impl Step<'_, '_> {
 
     /// Keeps the objects that a rename of `original` has left at another name as private as the original. A directory
     /// that may contain private entries is closed as a whole.
-    pub fn remember_copy(&mut self, parent: &Inode, name: &Name, original: &Inode) -> Result<(), StoreError> {
+    pub fn remember_copy(
+        &mut self,
+        intent: IntentId,
+        parent: &Inode,
+        name: &Name,
+        original: &Inode,
+    ) -> Result<(), StoreError> {
         let mut access = original.access();
-        if self.may_hold_private(original)? {
+        let is_closed = self.may_hold_private(original)?;
+        if is_closed {
             access = access.owner_only();
         }
         let is_directory = original.is_directory();
@@ -90,10 +100,41 @@ impl Step<'_, '_> {
             return Ok(());
         }
         let priority = inherited_priority(parent, &access, is_directory);
-        let table = self.take_remembered(parent.rights_table(), name)?.and_then(|rights| rights.table);
+        let mut table = self.take_remembered(parent.rights_table(), name)?.and_then(|rights| rights.table);
+        if is_closed && table.is_none() && self.counters.rules >= LEVEL_PRIVATE_DIRECTORIES {
+            table = self.remember_copied_entries(intent, original, &access)?;
+        }
         let rights =
             Remembered { access, is_directory, follows_store: false, table, since: self.wall, needs_lookup: false };
         self.insert_remembered(parent, name, &rights, priority)
+    }
+
+    /// Remembers the rights below `original` for a copy of it that has the rights `access`, and returns the copy's table.
+    /// Private entries then stay private when their owner moves them out of the closed directory.
+    fn remember_copied_entries(
+        &mut self,
+        intent: IntentId,
+        original: &Inode,
+        access: &Access,
+    ) -> Result<Option<TableId>, StoreError> {
+        let Some(mut below) = descendants(self.read(), original)? else { return Ok(None) };
+        let usage = rights_usage(self.read())?;
+        // If a directory's record were refused, the table below it would name the original as its holder.
+        if usage.entries + below.len() as u64 >= Priority::Ordinary.capacity(usage.limit) {
+            return Ok(None);
+        }
+        let mut top = original.clone();
+        top.set_access(access.clone());
+        let first_table = FIRST_COPY_TABLE + intent.0 * (FORGOTTEN_INODES_MAX as u64 + 1);
+        let copies = std::iter::once(&mut top).chain(below.iter_mut().map(|entry| &mut entry.inode));
+        for (table, copy) in (first_table..).zip(copies) {
+            copy.extend(|extension| extension.rights_table = Some(TableId(table)));
+        }
+        for entry in below.iter().rev() {
+            let directory = entry.parent.map_or(&top, |position| &below[position].inode);
+            self.remember(directory, &entry.name, &entry.inode, Source::Directory, Removal::External)?;
+        }
+        Ok(held_table(self.read(), &top)?.map(|_| top.rights_table()))
     }
 
     /// Returns whether a record of the lowest priority would be accepted.

@@ -52,7 +52,7 @@ fn settle_with(step: &mut Step<'_, '_>, id: IntentId, found: Option<&UfsEntry>, 
             && let Some(open) = &draft
             && (is_committed || !open.resolved().inode.access().is_public(Right::READ))
         {
-            step.remember_copy(&target.last().inode, name, &open.resolved().inode)?;
+            step.remember_copy(id, &target.last().inode, name, &open.resolved().inode)?;
         }
     } else if let Some(file) = target.last().inode.file()
         && let Some(found) = found

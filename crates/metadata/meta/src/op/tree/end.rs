@@ -47,7 +47,7 @@ impl TreeRun<'_, '_, '_> {
                 && let Some(parent) = self.step.locate(vacated.parent)?
                 && child(self.step.read(), parent.last(), &vacated.name)?.is_none()
             {
-                self.step.remember_copy(&parent.last().inode, &vacated.name, &top.last().inode)?;
+                self.step.remember_copy(self.intent.id, &parent.last().inode, &vacated.name, &top.last().inode)?;
             }
             return Ok(record_removal(self.step, vacated.parent, &vacated.name, removal)?);
         }
