@@ -144,3 +144,34 @@ def test_a_read_only_mount_shows_both_names_and_leaves_the_rename(user, uri, buc
     assert 'so keep "dst"' in mount.output
     eventually(lambda: names(bucket, "src/") == [])
     assert names(bucket, "dst/") == sorted(os.listdir(mount / "dst")) == NAMES
+
+
+@pytest.mark.parametrize("redirection", [">>", ">"])
+def test_a_write_after_ctrl_c_in_rm_is_stored(user, uri, bucket, proxy, redirection):
+    mount = user.mount(uri)
+    key = f"src/{NAMES[0]}"
+    assert (mount / key).read_bytes() == NAMES[0].encode()
+    with proxy.hold(DELETES) as delete:
+        with subprocess.Popen(["env", "--default-signal=INT", "rm", mount / key]) as rm:
+            delete.wait()
+            rm.send_signal(signal.SIGINT)
+        writer = subprocess.Popen(["sh", "-c", f"echo new {redirection} {key}"], cwd=mount.path)
+        # The writer either waits for the delete, or has written to the file that is about to vanish.
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            writer.wait(2)
+    assert writer.wait() == 0
+    user.cli("umount", "mnt")
+    assert bucket.contents(key) == {key: b"new\n"}
+
+
+def test_private_files_that_a_failed_rename_leaves_behind_keep_their_modes(user, bucket, proxy):
+    mount = user.mount(f"s3://{bucket.name}")
+    script = "umask 22; mkdir -p s/inner; echo 1 >s/public; umask 77; echo 2 >s/secret; echo 3 >s/inner/secret"
+    subprocess.run(["sh", "-ec", script], cwd=mount.path, check=True)
+    with proxy.refuse(DELETES), pytest.raises(OSError):
+        os.rename(mount / "s", mount / "d")
+    eventually(lambda: (mount / "s").stat().st_ino != (mount / "d").stat().st_ino)
+    for name, mode in [("secret", 0o600), ("inner/secret", 0o600), ("public", 0o644)]:
+        os.rename(mount / "s" / name, mount / "d" / name)
+        assert (mount / "d" / name).stat().st_mode & 0o777 == mode
+    assert "Nothing is wrong" in user.cli("--mount", "mnt", "fsadmin", "doctor", "metadata")

@@ -98,7 +98,7 @@ pub(crate) struct Vfs {
     guard: Guard,
     tree_counter: TreeCounter,
     lost_writes: Mutex<LostWritesRecord>,
-    /// The sources of renames in progress, and the targets of directory renames.
+    /// The paths of removals in progress, the sources of renames, and the targets of directory renames.
     moving: watch::Sender<Vec<GfsPath>>,
 }
 

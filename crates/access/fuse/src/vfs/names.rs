@@ -155,17 +155,27 @@ impl Vfs {
             self.preserve(handle, &mut content).await;
             contents.push(content);
         }
-        let removed = files.remove(&path, Remove::default()).await.map_err(errno);
+        // A dying caller gets its reply at once. An `open` after that must wait for the outcome, because the writes to
+        // an unlinked file are dropped. If the caller has died already, such an `open` may have happened.
+        self.moving.send_modify(|moving| moving.push(path.clone()));
+        let removed = match self.interrupts.is_abandoned(caller) {
+            true => Err(Errno::EINTR),
+            false => files.remove(&path, Remove::default()).await.map_err(errno),
+        };
         parent.invalidate();
-        removed?;
         // If the previous daemon has made the change, `entry` is a newer file of that name.
-        if caller.is_resent && files.entry(&path).await.is_ok_and(|current| current.inode == entry.inode) {
-            self.find_removed_files(&path).await;
-            return Ok(());
+        let was_done = removed.is_ok()
+            && caller.is_resent
+            && files.entry(&path).await.is_ok_and(|current| current.inode == entry.inode);
+        if removed.is_ok() && !was_done {
+            let nodes = open.iter().map(|handle| handle.node.clone()).chain(self.nodes.newest(entry.inode));
+            nodes.for_each(|node| self.mark_unlinked(&node));
         }
-        let nodes = open.iter().map(|handle| handle.node.clone()).chain(self.nodes.newest(entry.inode));
-        nodes.for_each(|node| self.mark_unlinked(&node));
-        Ok(())
+        self.moving.send_modify(|moving| moving.retain(|other| *other != path));
+        if was_done {
+            self.find_removed_files(&path).await;
+        }
+        removed
     }
 
     /// Returns one matching handle of each node, in the order in which the nodes' contents must be locked.

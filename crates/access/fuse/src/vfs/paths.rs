@@ -16,7 +16,7 @@ use std::time::Instant;
 use types::{GfsPath, Name};
 
 impl Vfs {
-    /// Returns the last known path of a node, once no local rename affects it.
+    /// Returns the last known path of a node, once no local rename or removal affects it.
     pub(super) async fn settled_path(&self, node: &Node) -> GfsPath {
         let is_settled = |moving: &Vec<GfsPath>| !moving.iter().any(|source| node.path().is_within(source));
         drop(self.moving.subscribe().wait_for(is_settled).await);
