@@ -90,7 +90,9 @@ def test_the_doctors_advice_returns_a_deleted_cache_directory_to_service(start_l
     numbers = itertools.count()
     cache = tmp_path / "disk"
     cluster = start_local({"goosefs.worker.tieredstore.level0.dirs.path": cache})
-    shutil.rmtree(cache)
+    eventually(caches_a_new_file)
+    # The worker writes files of its own at any time, so the directory must vanish in one step.
+    shutil.rmtree(cache.rename(tmp_path / "deleted"))
     assert not caches_a_new_file()
     eventually(lambda: "then run goosefs fsadmin reloadWorker" in cluster.run("fsadmin", "doctor").stdout)
 
