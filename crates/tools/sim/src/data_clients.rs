@@ -248,6 +248,9 @@ pub struct DataWorkload {
     /// Whether clock drift is unbounded, so that deposed leaders may serve stale reads.
     allows_stale_reads: bool,
     is_native: bool,
+    /// The first client reads only its own files, and writes them through. A file whose only copy is on a stalled disk
+    /// rightly blocks its readers, and could otherwise occupy every client while progress is checked.
+    has_independent_client: bool,
     in_final_reads: bool,
     /// Bytes that were read and verified.
     pub read_bytes: u64,
@@ -312,6 +315,7 @@ impl DataWorkload {
             rng: Rng::new(seed, "outside"),
             allows_stale_reads: plan.clocks == Clocks::Wild,
             is_native: plan.native,
+            has_independent_client: plan.degraded,
             in_final_reads: false,
             read_bytes: 0,
             written_files: 0,
@@ -366,7 +370,8 @@ impl DataWorkload {
             .chain((0..OUTSIDE_PATHS).map(outside_path))
             .collect();
         let client = &mut self.clients[client_index];
-        if client.slots.is_empty() || client.rng.one_in(4) {
+        let is_independent = self.has_independent_client && client_index == 0;
+        if client.slots.is_empty() || (client.rng.one_in(4) && !is_independent) {
             let path = client.rng.pick(&paths).clone();
             let slot = client.slots.iter().position(|slot| slot.path == path);
             return Job::Stat { path, slot };
@@ -380,6 +385,7 @@ impl DataWorkload {
             state @ SlotState::Absent => {
                 *state = SlotState::Dirty;
                 let write = *rng.pick(&[WriteMode::MustCache, WriteMode::CacheThrough, WriteMode::AsyncThrough]);
+                let write = if is_independent { WriteMode::CacheThrough } else { write };
                 let length = if rng.one_in(12) { 0 } else { rng.below(LENGTH_MAX) };
                 let data = generate_content(rng.next_u64(), length);
                 Job::Write(WriteJob { slot, write, data, file: None, blocks_done: 0, is_uploaded: false })
