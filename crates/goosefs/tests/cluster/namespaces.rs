@@ -8,7 +8,7 @@ use std::process::{Command, Output};
 use std::time::Duration;
 use testkit::eventually;
 use testkit::s3::S3Server;
-use types::{ErrorKind, LoadMetadata, WriteType};
+use types::{ErrorKind, FreshnessPolicy, LoadMetadata, WriteType};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The number of clients that list one directory concurrently.
@@ -310,6 +310,8 @@ fn a_large_directory_is_listed_once_for_all_clients_in_bounded_memory() {
         let fs = FileSystem::connect(config.clone()).await.expect("the master responds");
         let new = NewNamespace { write_policy: None, ..bucket.namespace("ns") };
         fs.create_namespace(new).await.expect("the namespace is created");
+        // On a busy machine, the first pages would be due for a recheck before the last one is loaded.
+        fs.set_freshness("ns", FreshnessPolicy::WithinMs(3_600_000)).await.expect("the policy is set");
         fs.status(&path("/ns/large")).await.expect("a prefix is a directory");
         let before = peak_bytes(&process);
         proxy.reset_stats();
