@@ -314,7 +314,8 @@ impl UnderStore for HdfsStore {
     }
 
     async fn copy_version(&self, source: &ObjectVersion, to: &str) -> Result<ObjectVersion, UfsError> {
-        let (source, to) = (self.copy_source(source).await?, Key::unchecked(to));
+        let source = self.copy_source(source).await?;
+        let to = Key::unchecked(to);
         let already_exists = || self.0.error(Verb::Copy, &to, Failure::AlreadyExists);
         if self.0.entry(Verb::Copy, &to).await?.is_some() {
             return Err(already_exists());
@@ -334,7 +335,8 @@ impl UnderStore for HdfsStore {
         to: &str,
         replaced: &ObjectVersion,
     ) -> Result<ObjectVersion, UfsError> {
-        let (source, key) = (self.copy_source(source).await?, Key::unchecked(to));
+        let source = self.copy_source(source).await?;
+        let key = Key::unchecked(to);
         check_file(&source, None).map_err(|failure| self.0.error(Verb::Copy, &source.key, failure))?;
         let condition = replaced.overwrite_condition(self.tree().stat_version(Verb::Copy, to).await?.as_ref());
         let condition = condition.map_err(|failure| self.0.error(Verb::Copy, &key, failure))?;

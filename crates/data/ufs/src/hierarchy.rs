@@ -51,7 +51,8 @@ impl dyn Hierarchy + '_ {
     }
 
     pub async fn list(&self, dir: &Key, after: Option<&PageToken>, limit: usize) -> Result<Page, UfsError> {
-        let (dir, after) = (dir.to_dir(), after.map(|token| token.0.as_str()));
+        let dir = dir.to_dir();
+        let after = after.map(|token| token.0.as_str());
         let batch = self.children(&dir, after, limit.clamp(1, LIST_LIMIT_MAX)).await?;
         if batch.entries.is_empty() && after.is_none() && self.stat(Verb::List, &dir).await?.is_none() {
             return Err(self.fail(Verb::List, &dir, Failure::NotFound));
@@ -60,7 +61,8 @@ impl dyn Hierarchy + '_ {
     }
 
     pub async fn list_recursive(&self, dir: &Key, after: Option<&PageToken>, limit: usize) -> Result<Page, UfsError> {
-        let (dir, after) = (dir.to_dir(), after.map(|token| token.0.as_str()));
+        let dir = dir.to_dir();
+        let after = after.map(|token| token.0.as_str());
         if after.is_none() && self.stat(Verb::List, &dir).await?.is_none() {
             return Err(self.fail(Verb::List, &dir, Failure::NotFound));
         }
@@ -183,14 +185,16 @@ impl Level {
 
     fn fill(&mut self, Batch { entries, more }: Batch) {
         self.after = entries.last().map(|last| last.key.to_string());
-        (self.pending, self.more) = (entries.into(), more);
+        self.pending = entries.into();
+        self.more = more;
     }
 }
 
 /// Returns the stack of a walk whose last entry was `last`.
 fn resume(top: &Key, last: &str) -> Vec<Level> {
     let Some(rest) = last.strip_prefix(top.as_str()) else { return Vec::new() };
-    let (mut stack, mut end) = (Vec::new(), top.as_str().len());
+    let mut stack = Vec::new();
+    let mut end = top.as_str().len();
     for name in rest.split_inclusive('/') {
         stack.push(Level::new(&last[..end], Some(&last[..end + name.len()])));
         end += name.len();

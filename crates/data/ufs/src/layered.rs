@@ -629,7 +629,9 @@ impl UnderStore for Layered {
         self.call(Verb::MakeDir, dir, || self.inner.put_marker(dir, headers)).await
     }
     async fn delete_versions(&self, objects: &[ObjectVersion]) -> Result<Vec<Result<Removal, UfsError>>, UfsError> {
-        let (key, limit) = (first_key(objects), self.core.options.transfer_timeout);
+        let key = first_key(objects);
+        let limit = self.core.options.transfer_timeout;
+        // There is only one attempt, because the master checks its lease and the objects again before another.
         self.core
             .attempt(Verb::Delete, &key, limit, self.inner.delete_versions(objects))
             .await

@@ -316,12 +316,14 @@ impl UnderStore for LocalStore {
     }
 
     async fn list(&self, dir: &Key, after: Option<&PageToken>, limit: usize) -> Result<Page, UfsError> {
-        let (key, after) = (dir.to_dir(), after.cloned());
+        let key = dir.to_dir();
+        let after = after.cloned();
         self.run_blocking(Verb::List, move |dir| list::list_level(dir, &key, after.as_ref(), limit)).await
     }
 
     async fn list_recursive(&self, dir: &Key, after: Option<&PageToken>, limit: usize) -> Result<Page, UfsError> {
-        let (key, after) = (dir.to_dir(), after.cloned());
+        let key = dir.to_dir();
+        let after = after.cloned();
         self.run_blocking(Verb::List, move |dir| list::list_tree(dir, &key, after.as_ref(), limit)).await
     }
 
@@ -339,7 +341,8 @@ impl UnderStore for LocalStore {
     }
 
     async fn delete(&self, key: &Key, expected: Option<&Fingerprint>) -> Result<Removal, UfsError> {
-        let (key, expected) = (key.clone(), expected.cloned());
+        let key = key.clone();
+        let expected = expected.cloned();
         self.run_blocking(Verb::Delete, move |dir| mutate::delete(dir, &key, expected.as_ref())).await
     }
 
@@ -354,17 +357,21 @@ impl UnderStore for LocalStore {
     }
 
     async fn rename(&self, from: &Key, to: &Key) -> Result<(), UfsError> {
-        let (from, to) = (from.clone(), to.clone());
+        let from = from.clone();
+        let to = to.clone();
         self.run_blocking(Verb::Rename, move |dir| mutate::rename(dir, &from, &to, &Condition::Absent)).await
     }
 
     async fn copy(&self, from: &Key, to: &Key, expected: Option<&Fingerprint>) -> Result<ObjectInfo, UfsError> {
-        let (from, to, expected) = (from.clone(), to.clone(), expected.cloned());
+        let from = from.clone();
+        let to = to.clone();
+        let expected = expected.cloned();
         self.run_blocking(Verb::Copy, move |dir| write::copy(dir, &from, &to, expected.as_ref(), &Condition::Any)).await
     }
 
     async fn list_versions(&self, dir: &Key, after: Option<&str>, limit: usize) -> Result<VersionPage, UfsError> {
-        let (key, after) = (dir.to_dir(), after.map(str::to_owned));
+        let key = dir.to_dir();
+        let after = after.map(str::to_owned);
         self.run_blocking(Verb::List, move |dir| version::list(dir, &key, after.as_deref(), limit)).await
     }
 
@@ -375,7 +382,8 @@ impl UnderStore for LocalStore {
     }
 
     async fn copy_version(&self, source: &ObjectVersion, to: &str) -> Result<ObjectVersion, UfsError> {
-        let (source, to) = (source.clone(), Key::unchecked(to));
+        let source = source.clone();
+        let to = Key::unchecked(to);
         self.run_blocking(Verb::Copy, move |dir| version::copy(dir, &source, &to)).await
     }
 
@@ -385,12 +393,15 @@ impl UnderStore for LocalStore {
         to: &str,
         replaced: &ObjectVersion,
     ) -> Result<ObjectVersion, UfsError> {
-        let (source, to, replaced) = (source.clone(), Key::unchecked(to), replaced.clone());
+        let source = source.clone();
+        let to = Key::unchecked(to);
+        let replaced = replaced.clone();
         self.run_blocking(Verb::Copy, move |dir| version::replace(dir, &source, &to, &replaced)).await
     }
 
     async fn rename_over(&self, from: &Key, to: &Key) -> Result<(), UfsError> {
-        let (from, to) = (from.clone(), to.clone());
+        let from = from.clone();
+        let to = to.clone();
         self.run_blocking(Verb::Rename, move |dir| mutate::rename(dir, &from, &to, &Condition::Any)).await
     }
 

@@ -563,7 +563,8 @@ impl UnderStore for ObjectStore {
     }
 
     async fn copy_version(&self, source: &ObjectVersion, to: &str) -> Result<ObjectVersion, UfsError> {
-        let (from, to) = (Key::unchecked(&source.key), Key::unchecked(to));
+        let from = Key::unchecked(&source.key);
+        let to = Key::unchecked(to);
         if from.is_dir() && self.detect_capabilities().await?.directories {
             return accelerated::copy_dir(&self.bucket, &to).await;
         }
@@ -577,6 +578,7 @@ impl UnderStore for ObjectStore {
         if self.bucket.enforces_conditions() {
             return self.copy_version(source, to).await;
         }
+        // This store may ignore the condition on the target, so the target is looked up too.
         copy::copy_over(self, source, &Key::unchecked(to), None).await
     }
 

@@ -84,7 +84,8 @@ pub(super) async fn children(hdfs: &Hdfs, dir: &Key, after: Option<&str>, limit:
 async fn scan(hdfs: &Hdfs, dir: &Key, after: &str, limit: usize) -> Result<Batch, Failure> {
     let Ok(path) = hdfs.path(dir) else { return Ok(Batch::default()) };
     let listing = hdfs.namenode.list(&path);
-    let (mut smallest, mut more) = (BTreeMap::new(), false);
+    let mut smallest = BTreeMap::new();
+    let mut more = false;
     loop {
         let status = match listing.next().await {
             Ok(Some(status)) if status.path != path => status,

@@ -133,9 +133,11 @@ impl Upload {
         if !self.tail.covers(offset) {
             return Err(cause);
         }
-        (self.file, self.sent_bytes) = (Some(file), offset);
+        self.file = Some(file);
+        self.sent_bytes = offset;
         if offset > self.recovered_bytes {
-            (self.recovered_bytes, self.failures) = (offset, 1);
+            self.recovered_bytes = offset;
+            self.failures = 1;
         }
 
         // With no more DataNodes than replicas, every pipeline includes the dead one.

@@ -55,7 +55,8 @@ struct Staged {
 impl Drop for Staged {
     fn drop(&mut self) {
         if self.may_exist {
-            let (hdfs, path) = (self.hdfs.clone(), std::mem::take(&mut self.path));
+            let hdfs = self.hdfs.clone();
+            let path = std::mem::take(&mut self.path);
             let cleanup = async move { timeout(CLEANUP_TIMEOUT, hdfs.namenode.delete(&path)).await };
             self.hdfs.namenode.runtime.spawn(cleanup);
         }
@@ -79,7 +80,8 @@ pub(super) async fn begin(hdfs: &Arc<Hdfs>, key: &Key, options: WriteOptions) ->
 
 impl HdfsWriter {
     async fn append(&mut self, bytes: Bytes) -> Result<(), Failure> {
-        let (mut upload, written) = (self.take_upload()?, bytes.len());
+        let mut upload = self.take_upload()?;
+        let written = bytes.len();
         upload.write(bytes).await.map_err(|failure| self.end(failure))?;
         self.length += u64::try_from(written).expect("a usize fits in u64");
         self.state = State::Open(upload);
@@ -118,7 +120,8 @@ impl HdfsWriter {
                 written
             }
         };
-        (self.staged.may_exist, self.state) = (false, State::ended());
+        self.staged.may_exist = false;
+        self.state = State::ended();
         Ok(written)
     }
 }

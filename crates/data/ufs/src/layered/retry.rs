@@ -61,6 +61,7 @@ impl Backoff {
         match retry_limit {
             RetryLimit::Attempts(max) => (attempts < max && budget.spend()).then(|| self.delay(attempts)),
             RetryLimit::Within(limit) => {
+                // The caller of a read or an upload has no alternative, so an empty budget only slows its retries.
                 let delay = self.delay(if budget.spend() { attempts } else { u32::MAX });
                 (elapsed + delay < limit).then_some(delay)
             }

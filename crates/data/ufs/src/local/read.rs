@@ -36,12 +36,15 @@ pub(super) async fn open(
     if range.is_empty() {
         return Ok(ReadStream { fingerprint: None, headers: None, checksum: None, body: stream::empty().boxed() });
     }
-    let (shared_dir, key, condition) = (dir.clone(), key.clone(), condition.cloned());
+    let shared_dir = dir.clone();
+    let key = key.clone();
+    let condition = condition.cloned();
     let reader = run_blocking(dir, Verb::Read, move |dir| {
         let (file, metadata) = open_file(dir, &key)?;
         dir.check_fingerprint(Verb::Read, &key, condition.as_ref(), &metadata)?;
         if range.end > metadata.len() {
-            let (expected_bytes, got_bytes) = (range.end - range.start, metadata.len().saturating_sub(range.start));
+            let expected_bytes = range.end - range.start;
+            let got_bytes = metadata.len().saturating_sub(range.start);
             return Err(dir.error(Verb::Read, &key, Failure::Short { expected_bytes, got_bytes }));
         }
         Ok(RangeReader { dir: shared_dir, key, file, version: fingerprint_of(&metadata), range })

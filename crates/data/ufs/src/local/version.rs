@@ -89,7 +89,8 @@ pub(super) fn stat(dir: &BaseDir, verb: Verb, key: &Key) -> Result<Option<(PathB
 }
 
 pub(super) fn copy(dir: &BaseDir, source: &ObjectVersion, to: &Key) -> Result<ObjectVersion, UfsError> {
-    let (verb, from) = (Verb::Copy, Key::unchecked(&source.key));
+    let verb = Verb::Copy;
+    let from = Key::unchecked(&source.key);
     let (path, found) = stat(dir, verb, &from)?.ok_or_else(|| dir.error(verb, &from, Failure::NotFound))?;
     source.check(&found).map_err(|failure| dir.error(verb, &from, failure))?;
     if lstat(dir, verb, to)?.is_some() {
@@ -116,7 +117,8 @@ pub(super) fn replace(
     to: &Key,
     replaced: &ObjectVersion,
 ) -> Result<ObjectVersion, UfsError> {
-    let (verb, from) = (Verb::Copy, Key::unchecked(&source.key));
+    let verb = Verb::Copy;
+    let from = Key::unchecked(&source.key);
     let current = |key: &Key| stat(dir, verb, key).map(|found| found.map(|(_, version)| version));
     let checked = current(&from)?.ok_or(Failure::NotFound).and_then(|found| source.check(&found));
     checked.map_err(|failure| dir.error(verb, &from, failure))?;
@@ -150,7 +152,8 @@ pub(super) fn delete(
 }
 
 fn delete_one(dir: &BaseDir, object: &ObjectVersion, parents: &mut BTreeSet<PathBuf>) -> Result<Removal, UfsError> {
-    let (verb, key) = (Verb::Delete, Key::unchecked(&object.key));
+    let verb = Verb::Delete;
+    let key = Key::unchecked(&object.key);
     if key.is_root() {
         return Err(dir.error(verb, &key, Failure::BadRequest { words: "the store's root cannot be deleted".into() }));
     }

@@ -250,7 +250,8 @@ impl LocalWriter {
 impl Writer for LocalWriter {
     async fn copy_prefix(&mut self, length: u64) -> Result<bool, UfsError> {
         let (Condition::Is(expected), 0) = (self.options.condition.clone(), self.length) else { return Ok(false) };
-        let ((mut staged, _), key) = (self.take_state()?, self.key.clone());
+        let (mut staged, _) = self.take_state()?;
+        let key = self.key.clone();
         let copy = move |dir: &BaseDir| {
             let fail = |error: io::Error| dir.io_error(Verb::Copy, &key, &error);
             let (source, metadata) = open_file(dir, &key)?;
@@ -296,7 +297,9 @@ impl Writer for LocalWriter {
 
     async fn finish(&mut self) -> Result<ObjectInfo, UfsError> {
         let (mut staged, buffered) = self.take_state()?;
-        let (key, options, length) = (self.key.clone(), self.options.clone(), self.length);
+        let key = self.key.clone();
+        let options = self.options.clone();
+        let length = self.length;
         let cancel_token = CancelToken::new();
         let _cancel_on_drop = CancelOnDrop(cancel_token.clone());
         run_blocking(&self.dir, Verb::Write, move |dir| {

@@ -53,7 +53,8 @@ impl Bucket {
     /// Sends one rename request. The service may or may not honour `condition`.
     async fn send_rename(&self, from: &Key, to: &Key, condition: &Condition) -> Result<(), UfsError> {
         // The service decodes the source, so an unencoded `a%20b` would name `a b`.
-        let (source, target) = (format!("/{}", self.encoded_path(&from.to_file())), to.to_file());
+        let source = format!("/{}", self.encoded_path(&from.to_file()));
+        let target = to.to_file();
         let call = self.call(Verb::Rename, Method::PUT, &target);
         let call = match self.provider.protocol {
             Protocol::S3 => call.query("rename", "").vendor_header("rename-source", source),

@@ -318,7 +318,8 @@ impl CopyJob<'_> {
     }
 
     fn copy_with_tag(&self, tag: String) -> ObjectVersion {
-        let (key, length) = (self.to.to_string(), self.source.version.length);
+        let key = self.to.to_string();
+        let length = self.source.version.length;
         ObjectVersion { key, length, mtime_ns: None, fingerprint: Some(Fingerprint::Etag(tag)), version_id: None }
     }
 

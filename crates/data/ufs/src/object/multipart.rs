@@ -307,8 +307,12 @@ impl Multipart {
 
 impl Drop for Multipart {
     fn drop(&mut self) {
-        let (true, Ok(runtime)) = (self.is_open, tokio::runtime::Handle::try_current()) else { return };
-        let (target, mut parts) = (self.target.clone(), std::mem::take(&mut self.in_flight));
+        if !self.is_open {
+            return;
+        }
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+        let target = self.target.clone();
+        let mut parts = std::mem::take(&mut self.in_flight);
         runtime.spawn(async move {
             parts.shutdown().await;
             for attempt in 0..ABORT_TRIES {

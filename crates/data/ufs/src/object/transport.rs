@@ -92,7 +92,8 @@ impl<T: Transport> Transport for ValidatingTransport<T> {
 fn is_whole_object(status: StatusCode, headers: &HeaderMap) -> bool {
     let is_whole = |range: &str| {
         let (range, length) = range.strip_prefix("bytes ")?.split_once('/')?;
-        let (length, (start, end)) = (length.parse::<u64>().ok()?, bounds(range)?);
+        let length = length.parse::<u64>().ok()?;
+        let (start, end) = bounds(range)?;
         Some(start == 0 && end + 1 == length)
     };
     status != StatusCode::PARTIAL_CONTENT || text(headers, &CONTENT_RANGE).and_then(is_whole) == Some(true)

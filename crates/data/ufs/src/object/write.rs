@@ -80,7 +80,9 @@ impl ObjectWriter {
     }
 
     pub fn with_headers(store: &ObjectStore, key: &Key, options: WriteOptions, headers: HeaderMap) -> ObjectWriter {
-        let (store, key, buffer) = (store.clone(), key.clone(), PartBuffer::new(options.buffers.clone()));
+        let store = store.clone();
+        let key = key.clone();
+        let buffer = PartBuffer::new(options.buffers.clone());
         ObjectWriter {
             initial_part_bytes: store.bucket.options.part_bytes(),
             may_grow_parts: !store.bucket.has(Quirk::EqualParts),
@@ -203,6 +205,7 @@ impl ObjectWriter {
         let call = part.attach(call);
         let is_exclusive = || self.options.condition == Condition::Absent && !bucket.has(Quirk::NoPutIfAbsent);
         let put = || async {
+            // Some stores accept a condition and ignore it, so a lookup precedes the PUT in case of doubt.
             let is_enforced =
                 is_exclusive() && (bucket.enforces_conditions() || bucket.exclusive_creates.are_enforced());
             // The lookup of an edit serves only the first attempt.
@@ -259,6 +262,7 @@ impl ObjectWriter {
     async fn finish_multipart(&mut self) -> Result<ObjectInfo, UfsError> {
         self.finish_parts().await?;
         let upload = self.upload.as_ref().expect("a part was started");
+        // The lookup covers stores that ignore the condition of a completion.
         let complete = || async {
             self.check_condition().await?;
             upload.complete(&self.options.condition).await
@@ -268,11 +272,13 @@ impl ObjectWriter {
                 self.upload.take().expect("a part was started").completed().await;
                 self.verify(Some(tag)).await
             }
+            // A cancelled part can be stored after its successor, and under KMS it has another ETag.
             Err(error) if is_invalid_part(&error) => {
                 let upload = self.upload.as_mut().expect("a part was started");
                 let may_succeed = Box::pin(upload.refresh_resent_parts()).await == Ok(true);
                 if may_succeed { Box::pin(self.finish_multipart()).await } else { Err(error) }
             }
+            // The upload can never be completed now. Sending the data again helps only if the condition still holds.
             Err(error) if is_conflict(&error) && !upload.is_borrowed() => {
                 self.store.policy.run(Verb::Write, &self.key, RequestCost::Metadata, || self.check_condition()).await?;
                 let words = "a concurrent request on this key voided the upload; write the file again".to_owned();
@@ -304,6 +310,7 @@ impl ObjectWriter {
         let is_ours = match self.comparable_crc64(&headers) {
             Some(crc) => crc == self.crc64,
             None => {
+                // Some ETags cannot be computed, as under KMS, so a mismatch proves nothing.
                 content_tag.await.is_some_and(|tag| version.fingerprint == Some(Fingerprint::Etag(tag)))
                     || self.has_sent(&version).await
             }
@@ -360,7 +367,8 @@ impl ObjectWriter {
     /// Checks the stored object against the bytes sent. `tag` is the ETag with which the store acknowledged it.
     async fn verify(&self, tag: Option<String>) -> Result<ObjectInfo, UfsError> {
         let ObjectStore { bucket, policy } = &self.store;
-        let (key, length) = (&self.key, self.length);
+        let key = &self.key;
+        let length = self.length;
         let contradiction = |message: String| Err(self.error(Failure::Contradiction { words: message }));
         let head = policy.run(Verb::Write, key, RequestCost::Metadata, || bucket.head(Verb::Write, key)).await;
         let Some(head) = head.map_err(crate::layered::mark_unknown_if_no_response)? else {
@@ -464,7 +472,8 @@ impl Writer for ObjectWriter {
         }
         self.begin_call()?;
         // If the store ignores the condition on each part, the check before the completion notices a new version.
-        let (key, fingerprint) = (self.key.to_string(), Some(expected));
+        let key = self.key.to_string();
+        let fingerprint = Some(expected);
         let source = ObjectVersion { key, length, mtime_ns: None, fingerprint, version_id: None };
         // A store that requires equal parts says so only at the completion, when the new bytes are gone.
         let is_uneven = self.store.bucket.provider.accepts_uneven_parts && self.may_grow_parts;
