@@ -135,7 +135,8 @@ impl Namespace {
             return Ok(Applied { outcome: Err(Reject::Invalid(reason)), effects: Vec::new() });
         }
         let mut ids = entry.ids;
-        let (mut outcomes, mut effects) = (Vec::with_capacity(batch.items.len()), Vec::new());
+        let mut outcomes = Vec::with_capacity(batch.items.len());
+        let mut effects = Vec::new();
         for (item, number) in batch.items.iter().zip(0..=u16::MAX) {
             let operation = entry.operation.map(|operation| operation.of_item(item.number));
             let mutation = |step: &mut Step<'_, '_>| run_once(step, operation, |step| op::apply_item(step, &item.op));
@@ -175,7 +176,8 @@ impl Namespace {
         };
         let outcome = split_rejection(mutation(&mut step))?;
         *ids = step.ids;
-        let (effects, cleanup_progress) = (std::mem::take(&mut step.effects), step.cleanup_progress.take());
+        let effects = std::mem::take(&mut step.effects);
+        let cleanup_progress = step.cleanup_progress.take();
         match outcome {
             Ok(done) => {
                 txn.accept_entry(|family, key, value| self.index.apply_change(family, key, value))?;

@@ -67,8 +67,9 @@ impl Status {
     /// Shows a draft or a retired generation at the path and key of its file. Returns `None` if that namespace is gone.
     pub fn placed(mut self, read: &dyn Read) -> Result<Option<Status>, StoreError> {
         let Some(placement) = self.spot.inode.extension().placement().cloned() else { return Ok(Some(self)) };
-        (self.spot.path, self.spot.mount, self.spot.key) =
-            (placement.path, placement.mount, placement.key.as_str().into());
+        self.spot.path = placement.path;
+        self.spot.mount = placement.mount;
+        self.spot.key = placement.key.as_str().into();
         Ok(find_mount(read, placement.mount)?.map(|mount| Status { mount, ..self }))
     }
 

@@ -213,7 +213,8 @@ pub fn placed_generation(read: &dyn Read, container: ContainerId) -> Result<Opti
 
 /// Returns a file below a detached directory as if it were already retired.
 fn detached_generation(read: &dyn Read, file: InodeId) -> Result<Option<Status>, StoreError> {
-    let (mut edges, mut top) = (Vec::new(), file);
+    let mut edges = Vec::new();
+    let mut top = file;
     while edges.len() < MAX_LEVELS
         && let Some(edge) = fetch::<Parent>(read, Family::Inodes, inode_key(top))?
     {

@@ -446,7 +446,9 @@ impl<'r> Step<'_, 'r> {
     /// Schedules a file's upload to the under store, to start in `after_ms`.
     pub fn schedule_persist(&mut self, container: ContainerId, inode: InodeId, after_ms: u64) {
         let due = AgeMs(self.age.0.saturating_add(after_ms));
-        let (mount, key, last_error) = (MountId::default(), String::new(), String::new());
+        let mount = MountId::default();
+        let key = String::new();
+        let last_error = String::new();
         let attempt = Attempt(0);
         let persist =
             Persist { inode, mount, key, attempt, due, granted: false, uncertain: false, failures: 0, last_error };
@@ -484,7 +486,8 @@ impl<'r> Step<'_, 'r> {
         change(moved);
         let place = Parent { parent: to.inode.id, name: name.clone() };
         self.txn.put(Family::Inodes, inode_key(inode.id), &place);
-        let (is_directory, container) = (inode.is_directory(), inode.container);
+        let is_directory = inode.is_directory();
+        let container = inode.container;
         put_inode(self.txn, &edge_key(to.inode.id, name), inode);
         if self.has_freshness() && !crate::SystemDirectory::contains(&entry.path) {
             self.effects.push(Effect::Renamed { from: entry.path.clone(), to: to.path.child(name) });
@@ -503,7 +506,8 @@ impl<'r> Step<'_, 'r> {
         entry: &ResolvedInode,
         removal: Removal,
     ) -> Result<(), StoreError> {
-        let (log_index, mut is_empty) = (self.log_index, false);
+        let log_index = self.log_index;
+        let mut is_empty = false;
         let change = |directory: &mut Directory| {
             // A count that is too low is corrupt, possibly on this member only, and an audit reports it. The entry must
             // still have the same effect on all members.

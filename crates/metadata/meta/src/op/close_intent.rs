@@ -143,7 +143,8 @@ fn apply_success(
             Ok(None)
         }
         IntentKind::RenameFile { inode, to_parent, to_name, .. } => {
-            let (source, target) = (step.locate(*inode)?, step.locate(*to_parent)?);
+            let source = step.locate(*inode)?;
+            let target = step.locate(*to_parent)?;
             if let (Some(source), Some(target)) = (source, target) {
                 let new = new.cloned();
                 step.move_edge(source.last(), source.parent(), target.last(), to_name, |inode| {
@@ -199,7 +200,8 @@ fn apply_refusal(step: &mut Step<'_, '_>, intent: &Intent, reason: &str) -> Resu
             Ok(None)
         }
         IntentKind::MoveTree { inode, parent, name, .. } => {
-            let (moved, old_parent) = (step.locate(*inode)?, step.locate(*parent)?);
+            let moved = step.locate(*inode)?;
+            let old_parent = step.locate(*parent)?;
             if let (Some(moved), Some(old_parent)) = (moved, old_parent) {
                 step.move_edge(moved.last(), moved.parent(), old_parent.last(), name, |inode| inode.store_key = None)?;
             }

@@ -10,6 +10,7 @@ use types::{ContainerId, GfsPath, WriteType};
 pub(crate) fn apply(step: &mut Step<'_, '_>, op: &CloseStream) -> Outcome {
     let resolved = find_streaming_file(step, op.container)?;
     let target = resolved.last();
+    // A draft's object counts only after the seal, which has checked the condition and reserved the key.
     let sealed = target
         .inode
         .extension()

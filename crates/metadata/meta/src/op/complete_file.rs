@@ -54,9 +54,11 @@ pub(super) fn complete(step: &mut Step<'_, '_>, resolved: &Resolved, op: &Comple
     completed.checksum = op.checksum;
     completed.persistence = persistence;
 
-    let (container, inode) = (target.inode.container, target.inode.id);
+    let container = target.inode.container;
+    let inode = target.inode.id;
     step.txn.delete(Family::Incomplete, incomplete_key(file.opened, container));
-    let (modified, log_index) = (step.modified_now(target), step.log_index);
+    let modified = step.modified_now(target);
+    let log_index = step.log_index;
     step.edit(target, |inode| {
         inode.touch(modified);
         inode.changed = log_index;

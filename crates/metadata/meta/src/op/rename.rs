@@ -59,9 +59,11 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &Rename, existing: Existing) ->
         [name] => name,
         _ => return Err(Reject::NotFound(op.to.parent().unwrap_or_else(GfsPath::root)).into()),
     };
-    let (from, to) = (source.parent(), target.last());
+    let from = source.parent();
+    let to = target.last();
     if entry.mount != to.mount {
-        let (from_store, to_store) = (source.mount.uri.clone(), target.mount.uri.clone());
+        let from_store = source.mount.uri.clone();
+        let to_store = target.mount.uri.clone();
         return Err(Reject::AcrossStores { from: op.path.clone(), to: op.to.clone(), from_store, to_store }.into());
     }
     if source.is_hidden() != target.is_hidden() {
@@ -76,6 +78,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &Rename, existing: Existing) ->
     let to_key = to.child_key(name, entry.inode.is_directory());
     step.check_covered(entry.mount, &entry.key, &op.path)?;
     step.check_covered(entry.mount, &to_key, &op.to)?;
+    // If the name changed during a granted upload, the object could land on another file's key.
     step.check_granted(entry.mount, &entry.key, &op.path)?;
     // A stream to the store may be open, or was closed, under the old key.
     let has_stream = |file: &File| !file.complete && (reaches_store(file.write_type) || file.closed.is_some());
@@ -141,6 +144,7 @@ fn replace_stored(step: &mut Step<'_, '_>, entry: &ResolvedInode, old: &Resolved
     if entry.inode.is_directory() || entry.inode.extension().symlink.is_some() {
         return Ok(tree::open(step, old, TreeKind::Delete(DeleteScope::Empty)));
     }
+    // The old object would reappear if the cached source were lost. The leader uploads the source, and tries again.
     if !entry.inode.is_in_store() {
         return Err(Reject::NotPersisted(entry.path.clone()).into());
     }

@@ -13,7 +13,7 @@ use crate::rights::{
 use crate::step::{Outcome, Removal, Step};
 use crate::store::{Family, StoreError};
 use crate::walk::ResolvedInode;
-use types::{GfsPath, InodeId};
+use types::{GfsPath, InodeId, Name, UnixMs};
 
 /// The maximum number of records that one entry drops.
 const CLEARED_MAX: usize = 1_000;
@@ -50,14 +50,17 @@ fn forget(step: &mut Step<'_, '_>, top: &GfsPath, inodes: &[InodeId]) -> Outcome
     NOTHING
 }
 
+/// Ends the records whose names the store lacks, and renews the others. `key` is the directory's key at the lookups.
 fn review(step: &mut Step<'_, '_>, table: TableId, key: &str, reviews: &[Review]) -> Outcome {
-    // An object is not absent just because its directory was renamed during the lookup.
-    let place = table_place(step.read(), table)?;
-    if place.is_none_or(|place| place.key != key || step.index.covering_above(place.mount, key).is_some()) {
+    let Some(place) = table_place(step.read(), table)? else { return NOTHING };
+    let has_moved = place.key != key;
+    let is_reserved = step.index.covering_above(place.mount, key).is_some();
+    // An object is not absent just because its directory was renamed during the lookup, or is being renamed now.
+    if has_moved || is_reserved {
         return NOTHING;
     }
     for Review { name, since, is_absent } in reviews {
-        let Some(rights) = record(step.read(), table, name)?.filter(|rights| rights.since == *since) else { continue };
+        let Some(rights) = unchanged_record(step, table, name, *since)? else { continue };
         if *is_absent {
             step.take_remembered(table, name)?;
         } else {
@@ -70,10 +73,20 @@ fn review(step: &mut Step<'_, '_>, table: TableId, key: &str, reviews: &[Review]
 
 fn confirm_absent(step: &mut Step<'_, '_>, lookup: &PendingLookup) -> Outcome {
     let PendingLookup { table, name, since } = lookup;
-    if let Some(rights) = record(step.read(), *table, name)?.filter(|rights| rights.since == *since) {
+    if let Some(rights) = unchanged_record(step, *table, name, *since)? {
         step.put_remembered(*table, name, &Remembered { needs_lookup: false, ..rights });
     }
     NOTHING
+}
+
+/// Returns the record of `name`, unless it was rewritten during a lookup, whose result then says nothing about it.
+fn unchanged_record(
+    step: &Step<'_, '_>,
+    table: TableId,
+    name: &Name,
+    since: UnixMs,
+) -> Result<Option<Remembered>, StoreError> {
+    Ok(record(step.read(), table, name)?.filter(|rights| rights.since == since))
 }
 
 fn clear(step: &mut Step<'_, '_>, table: TableId) -> Outcome {

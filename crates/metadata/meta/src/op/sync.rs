@@ -46,7 +46,8 @@ pub(super) fn sync_file(
     file: &File,
     found: Option<&UfsEntry>,
 ) -> Outcome {
-    let (parent, target) = (resolved.parent(), resolved.last());
+    let parent = resolved.parent();
+    let target = resolved.last();
     let yields = found.is_some() && is_abandoned_placeholder(step.read(), &target.inode)?;
     if yields {
         step.mark_persisted(&resolved.spots[..resolved.spots.len() - 1])?;
@@ -120,9 +121,13 @@ fn adopt_attributes(step: &mut Step<'_, '_>, target: &ResolvedInode, found: &Ufs
     if !step.has_freshness() || !has_new_attributes(&target.inode, found) {
         return Ok(());
     }
-    let ((mode, owner, group), log_index) = (attributes_after(&target.inode, found), step.log_index);
+    let (mode, owner, group) = attributes_after(&target.inode, found);
+    let log_index = step.log_index;
     Ok(step.edit_attributes(target, |inode| {
-        (inode.mode, inode.owner, inode.group, inode.changed) = (mode, owner.into(), group.into(), log_index);
+        inode.mode = mode;
+        inode.owner = owner.into();
+        inode.group = group.into();
+        inode.changed = log_index;
     })?)
 }
 
@@ -134,12 +139,18 @@ pub(super) fn begin_generation(step: &mut Step<'_, '_>, resolved: &Resolved, fou
     let old = target.inode.container;
     step.txn.delete(Family::Containers, container_key(old));
     step.set_container_owner(container, target.inode.id);
-    let (log_index, modified) = (step.log_index, found.modified.unwrap_or(step.wall));
+    let log_index = step.log_index;
+    let modified = found.modified.unwrap_or(step.wall);
     step.edit(target, |inode| {
         inode.container = container;
         inode.touch(modified);
-        inode.extend(|extension| (extension.etag, extension.headers, extension.origin) = (None, None, None));
-        inode.extend(|extension| (extension.patch_origin, extension.claimant) = (None, None));
+        inode.extend(|extension| {
+            extension.etag = None;
+            extension.headers = None;
+            extension.origin = None;
+            extension.patch_origin = None;
+            extension.claimant = None;
+        });
         inode.changed = log_index;
         inode.node = Node::File(load_page::loaded_file(found));
     })?;

@@ -67,6 +67,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &AdvanceTree) -> Outcome {
     let mut run = TreeRun { step, intent: &intent, tree };
     let Some(phase) = run.advance(&op.step)? else { return run.end() };
     let kind = IntentKind::Tree(Box::new(TreeOperation { phase, ..run.tree }));
+    // With a new number, a second result of the same step is rejected as stale.
     let attempt = Attempt(intent.attempt.0 + 1);
     step.txn.put(Family::Intents, intent_key(op.intent), &Intent { attempt, kind, ..intent });
     Ok(Done::Pending(op.intent))
@@ -164,6 +165,7 @@ impl TreeRun<'_, '_, '_> {
 
     fn record(&mut self, after: Option<&String>, objects: &[RecordedObject]) {
         self.tree.objects += objects.len() as u64;
+        // Commit markers get the last pages. They are then copied after their data, and deleted before it.
         let (markers, data): (Vec<_>, Vec<_>) =
             objects.iter().cloned().partition(|object| object.role == ObjectRole::CommitMarker);
         if !data.is_empty() {
@@ -188,6 +190,7 @@ impl TreeRun<'_, '_, '_> {
         if self.tree.failure.is_some() {
             return Ok(self.stop());
         }
+        // A step starts copies only for a limited time, so one page can take several steps.
         let page = page + u32::from(manifest.objects.iter().all(|object| object.copy.is_some()));
         if page < self.tree.page_count() {
             return Ok(Some(TreePhase::Copying { page }));

@@ -16,7 +16,8 @@ pub(super) fn begin(step: &mut Step<'_, '_>, op: &BeginGeneration) -> Outcome {
     }
     let done = begin::apply(step, op, Creation::default())?;
     let Done::Inode(draft) = done else { return Ok(done) };
-    let (draft, target) = (step.locate(draft)?.expect("the draft was created"), step.walk_unchecked(&op.file.path)?);
+    let draft = step.locate(draft)?.expect("the draft was created");
+    let target = step.walk_unchecked(&op.file.path)?;
     let base = &target.last().inode;
     let block_bytes = base.file().expect("the condition holds").block_bytes;
     step.edit_file(draft.last(), |file| file.block_bytes = block_bytes)?;

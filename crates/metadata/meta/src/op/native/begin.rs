@@ -32,6 +32,7 @@ pub(super) fn apply(step: &mut Step<'_, '_>, op: &BeginGeneration, creation: Cre
     };
     let file = File::incomplete(new.block_bytes, write_type(&target, old_file, new.write_type), step.age);
 
+    // A draft is an ordinary inode, so block reports, audits and backups need no second kind of owner.
     let drafts = step.system_directory(SystemDirectory::Drafts)?;
     let requested = Requested::new(new.mode, creation);
     let mut inode = step.new_inode(&target.last().inode, requested, Node::File(file))?;

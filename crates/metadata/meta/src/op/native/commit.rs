@@ -32,6 +32,7 @@ pub(super) fn seal(step: &mut Step<'_, '_>, container: ContainerId, completion: 
     step.presume_persisted(&target, open.draft.placement.path.depth())?;
     let OpenDraft { hidden, mut draft } = open;
     let Placement { path, mount, key } = draft.placement.clone();
+    // The key is reserved only now, so a slow writer blocks neither its path nor the renames of its parents.
     let intent = step.open_intent(mount, IntentKind::Publish { path, key, container }, false);
     draft.sealed = Some((intent, completion.clone()));
     step.edit(hidden.last(), |inode| inode.extend(|extension| extension.draft = Some(Box::new(draft))))?;
@@ -48,6 +49,7 @@ pub(super) fn apply(step: &mut Step<'_, '_>, container: ContainerId, completion:
     }
     let target = prepare_target(step, &open, completion)?;
     let path = &open.draft.placement.path;
+    // This draft is only in the cache. An object of the target would reappear if the cached generation were lost.
     if let Ok(old) = target.found(path)
         && (old.inode.is_in_store() || step.has_uncertain_persist(old)?)
     {
@@ -88,6 +90,7 @@ fn prepare_target(step: &mut Step<'_, '_>, open: &OpenDraft, completion: &Comple
     append::check_length(open, &target, completion.length)?;
     let draft = &open.resolved().inode;
     complete_file::check_blocks(draft.container, draft.file().expect("a draft is a file"), completion.length, path)?;
+    // This only checks the attributes, because a draft cannot be refused once it is sealed.
     merged_xattrs(target.found(path).map_or(draft, |old| &old.inode), &open.draft.placement, completion)?;
 
     let [parents @ .., _] = &target.missing[..] else { return Ok(target) };
@@ -114,7 +117,8 @@ fn merged_xattrs(
 
 /// Moves the incomplete draft to its path, and completes it there.
 fn publish(step: &mut Step<'_, '_>, open: &OpenDraft, target: &Resolved, completion: &Completion) -> Outcome {
-    let (draft, placement) = (open.resolved(), &open.draft.placement);
+    let draft = open.resolved();
+    let placement = &open.draft.placement;
     match &target.missing[..] {
         [] => replace_content(step, open, target.last(), completion.length)?,
         [name] => step.move_edge(draft, open.hidden.parent(), target.last(), name, |inode| {
@@ -140,7 +144,8 @@ fn publish(step: &mut Step<'_, '_>, open: &OpenDraft, target: &Resolved, complet
     step.edit(resolved.last(), |inode| {
         inode.modified = completion.modified.unwrap_or(inode.modified);
         inode.extend(|extension| {
-            (extension.etag, extension.changed) = (completion.etag.clone(), completion.modified.map(|_| now))
+            extension.etag = completion.etag.clone();
+            extension.changed = completion.modified.map(|_| now);
         });
         if let Some(xattrs) = xattrs {
             inode.xattrs = xattrs;
@@ -150,6 +155,7 @@ fn publish(step: &mut Step<'_, '_>, open: &OpenDraft, target: &Resolved, complet
     if crate::read::pins(step.read())?.covers(step.read(), resolved.last().inode.id)? {
         step.effects.push(Effect::Repinned(draft.inode.container));
     }
+    // After a failure, the writer asks for this outcome before it sends the data again.
     step.record_commit(draft.inode.container);
     Ok(published)
 }
@@ -166,7 +172,8 @@ fn replace_content(step: &mut Step<'_, '_>, open: &OpenDraft, old: &ResolvedInod
             // Keeps only the setuid and setgid bits that the draft kept.
             inode.mode = Mode::new(inode.mode.bits() & (draft.inode.mode.bits() | 0o1777));
         }
-        (inode.container, inode.node) = (draft.inode.container, draft.inode.node.clone());
+        inode.container = draft.inode.container;
+        inode.node = draft.inode.node.clone();
         inode.extend(|extension| {
             extension.headers.clone_from(&draft.inode.extension().headers);
             extension.origin = draft.inode.extension().origin;
@@ -176,6 +183,7 @@ fn replace_content(step: &mut Step<'_, '_>, open: &OpenDraft, old: &ResolvedInod
             extension.follows_store = false;
         });
     })?;
+    // Open files may still read the old generation.
     if !step.retain(&old.inode, step.former_place(old)?.as_ref(), Readers::All)? {
         retire(step, &old.inode, draft.inode.id, &open.draft.placement)?;
     }

@@ -26,6 +26,7 @@ impl TreeRun<'_, '_, '_> {
         let outcome = record.outcome();
         self.step.effects.push(Effect::DecidedIntent(self.intent.id, outcome.clone()));
         self.step.drop_intent(self.intent, None)?;
+        // A retry must get the same refusal, but may succeed after a transient failure.
         let may_run_again = outcome.as_ref().map_err(Reject::kind).is_err_and(|kind| kind.is_transient());
         if let Some(operation) = self.intent.operation.filter(|_| !may_run_again) {
             self.step.record_outcome(operation, &record);
@@ -41,6 +42,7 @@ impl TreeRun<'_, '_, '_> {
             if tree.failure.is_none() && tree.kept_count == 0 { Removal::Everywhere } else { Removal::MetadataOnly };
         if let Some(target) = tree.target() {
             let vacated = if tree.failure.is_none() || tree.is_committed() { &tree.source } else { target };
+            // A bucket has no owners, so the remaining objects would be loaded with their directory's rights.
             if tree.kept_count > 0
                 && self.step.has_teams()
                 && let Some(top) = self.top()?.filter(|top| !top.mount.has_modes())

@@ -97,7 +97,8 @@ impl TreeRun<'_, '_, '_> {
 
     /// Moves the edge of a rename.
     pub(super) fn commit(&mut self) -> Result<(), OpError> {
-        let (Some(source), Some(target)) = (self.top()?, self.tree.target()) else { return Ok(()) };
+        let Some(source) = self.top()? else { return Ok(()) };
+        let Some(target) = self.tree.target() else { return Ok(()) };
         let Some(parent) = self.step.locate(target.parent)? else { return Ok(()) };
         if let Some(replaced) = child(self.step.read(), parent.last(), &target.name)? {
             self.step.unlink(parent.last(), &replaced, Removal::Everywhere)?;
@@ -105,6 +106,7 @@ impl TreeRun<'_, '_, '_> {
         let log_index = self.step.log_index;
         self.step.move_edge(source.last(), source.parent(), parent.last(), &target.name, |inode| {
             if let Node::Directory(directory) = &mut inode.node {
+                // This rejects the loads of earlier lookups, which did not see the directory's new key.
                 directory.removed_at = log_index;
             }
         })?;
@@ -120,7 +122,8 @@ impl TreeRun<'_, '_, '_> {
         let Some(top) = self.top()? else { return Ok(()) };
         for object in objects {
             let Some(copy) = &object.copy else { continue };
-            let (source_version, copy_version) = (&object.version.fingerprint, &copy.version.fingerprint);
+            let source_version = &object.version.fingerprint;
+            let copy_version = &copy.version.fingerprint;
             if is_persisted_file(top.last())
                 && top.last().inode.file().is_some_and(|file| file.fingerprint != *source_version)
             {
@@ -197,7 +200,8 @@ impl TreeRun<'_, '_, '_> {
 
     fn look_up(&self, top: &Resolved, key: &str) -> Result<Lookup, OpError> {
         let Some(below) = key.strip_prefix(&self.tree.source.key) else { return Ok(Lookup::Unnamed) };
-        let (mut parent, mut entry) = (top.parent().clone(), top.last().clone());
+        let mut parent = top.parent().clone();
+        let mut entry = top.last().clone();
         for name in trim_slash(below).split('/').filter(|_| !below.is_empty()) {
             let (Ok(name), true) = (Name::new(name), entry.inode.is_directory()) else { return Ok(Lookup::Unnamed) };
             match child(self.step.read(), &entry, &name)? {
