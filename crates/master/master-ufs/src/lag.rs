@@ -145,7 +145,9 @@ impl ListingEntry for ObjectInfo {
         self.fingerprint.as_ref()
     }
     fn replace(&mut self, current: ObjectVersion) {
-        (self.length, self.mtime_ns, self.fingerprint) = (current.length, current.mtime_ns, current.fingerprint);
+        self.length = current.length;
+        self.mtime_ns = current.mtime_ns;
+        self.fingerprint = current.fingerprint;
     }
 }
 

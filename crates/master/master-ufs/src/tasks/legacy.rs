@@ -115,7 +115,8 @@ impl Stores {
         fingerprint: Option<Fingerprint>,
     ) -> Result<TaskOutput, TaskError> {
         let store = self.get(mount)?;
-        let (from, to) = (parse(from)?, parse(to)?);
+        let from = parse(from)?;
+        let to = parse(to)?;
         let source = store.stat(&from).await.map_err(store_error)?.filter(|info| info.kind == ObjectKind::File);
         if source.is_none() {
             // An earlier attempt may have moved the file already.
@@ -149,7 +150,8 @@ impl Stores {
         is_retry: bool,
     ) -> Result<TaskOutput, TaskError> {
         let store = self.get(mount)?;
-        let (source, target) = (parse(&directory_key(from))?, parse(&directory_key(to))?);
+        let source = parse(&directory_key(from))?;
+        let target = parse(&directory_key(to))?;
         self.check_lease()?;
         if store.capabilities().rename {
             if store.stat(&source).await.map_err(store_error)?.is_none() {
@@ -163,7 +165,8 @@ impl Stores {
                 Err(err) => return Err(store_error(err)),
             }
         }
-        let (mut after, mut renewed) = (None, Vec::new());
+        let mut after = None;
+        let mut renewed = Vec::new();
         loop {
             let page = match store.list_recursive(&source, after.as_ref(), TREE_PAGE).await {
                 Ok(page) => page,

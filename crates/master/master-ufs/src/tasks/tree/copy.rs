@@ -17,6 +17,7 @@ const STEP_TIME: Duration = Duration::from_secs(3);
 impl Step<'_> {
     pub(super) async fn copy(&self, task: &TreeTask) -> Result<TaskOutput, TaskError> {
         let is_guarded = self.store.as_object_store().is_some_and(ObjectStore::enforces_copy_conditions);
+        // A first attempt needs no listing of the target if each copy checks its own key.
         let targets = match self.is_first_on_file || (self.is_first && is_guarded) {
             true => vec![self.recorded_target(); self.page.objects.len()],
             false => self.observe(Side::Target).await?,
@@ -24,7 +25,9 @@ impl Step<'_> {
         let shared = &self.stores.shared;
         let until = shared.clock.monotonic() + STEP_TIME;
         let mut pending = self.page.objects.iter().zip(targets).zip(0..);
-        let (mut running, mut copies, mut error) = (FuturesUnordered::new(), Vec::new(), None::<TaskError>);
+        let mut running = FuturesUnordered::new();
+        let mut copies = Vec::new();
+        let mut error: Option<TaskError> = None;
         loop {
             while running.len() < shared.config.rename_parallelism
                 && error.is_none()
@@ -41,6 +44,7 @@ impl Step<'_> {
             // Running copies finish even after an error, so that they are recorded for a rollback.
             match running.next().await {
                 Some((number, Ok(copy))) => copies.push((number, copy)),
+                // A refusal takes precedence over a transient error, after which the step would be repeated.
                 Some((_, Err(next))) => error = error.filter(|first| !first.is_transient()).or(Some(next)),
                 None => break,
             }

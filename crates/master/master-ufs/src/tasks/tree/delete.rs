@@ -151,7 +151,9 @@ impl Step<'_> {
         current: Vec<Option<ObjectVersion>>,
         may_delete: impl Fn(usize, &ObjectVersion) -> bool,
     ) -> Result<TaskOutput, TaskError> {
-        let (mut kept, mut numbers, mut objects) = (Vec::new(), Vec::new(), Vec::new());
+        let mut kept = Vec::new();
+        let mut numbers = Vec::new();
+        let mut objects = Vec::new();
         // In reverse key order, a directory comes after its contents.
         for (number, object) in current.into_iter().enumerate().rev() {
             match object {
@@ -173,6 +175,7 @@ impl Step<'_> {
             for (number, result) in numbers.iter().zip(results) {
                 let Err(error) = result else { continue };
                 kept.push(*number);
+                // An object that another program has written meanwhile is meant to stay, so that is no failure.
                 if !matches!(error.failure(), Failure::Changed { .. } | Failure::NotEmpty) {
                     match store_error(error) {
                         error if error.is_transient() => return Err(error),
@@ -181,6 +184,7 @@ impl Step<'_> {
                 }
             }
         }
+        // The state machine uses a binary search on these numbers.
         kept.sort_unstable();
         let kept = kept.into_iter().map(|number| u32::try_from(number).expect("a page is small")).collect();
         Ok(TaskOutput::Tree(TreeStep::Deleted { kept }, refusal))

@@ -24,6 +24,7 @@ impl Step<'_> {
 
     pub(super) async fn list_from_store(&self, after: Option<&str>) -> Result<TaskOutput, TaskError> {
         let is_native = self.tree.target().is_some() && self.store.capabilities().rename;
+        // A native rename needs only a sample, which shows a later attempt whether it has happened.
         let limit = if is_native { SAMPLE_OBJECTS } else { PAGE_OBJECTS };
         let (page, folder, replaced) = match after {
             None if is_native => self.list_first(KnownResponses::default(), limit).await?,

@@ -9,7 +9,8 @@ use ufs::Key;
 impl Step<'_> {
     pub(super) async fn rename_natively(&self, task: &TreeTask) -> Result<TaskOutput, TaskError> {
         let source = &self.tree.source.key;
-        let (from, to) = (parse(source)?, parse(&self.key(Side::Target, source))?);
+        let from = parse(source)?;
+        let to = parse(&self.key(Side::Target, source))?;
         if task.is_retry && self.was_renamed(&to).await? {
             return Ok(TaskOutput::Tree(TreeStep::Renamed, None));
         }

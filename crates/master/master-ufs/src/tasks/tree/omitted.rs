@@ -20,7 +20,8 @@ impl Step<'_> {
         let mut objects: BTreeMap<String, ObjectVersion> =
             page.objects.drain(..).map(|object| (object.key.clone(), object)).collect();
         let mut stored = StoredInodes::open(self, after).map_err(unreadable)?;
-        let (mut unconfirmed, mut visits) = (Vec::new(), 0_usize);
+        let mut unconfirmed = Vec::new();
+        let mut visits = 0_usize;
         loop {
             let next = stored
                 .next()

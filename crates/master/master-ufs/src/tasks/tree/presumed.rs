@@ -42,7 +42,7 @@ impl Step<'_> {
         Some(Presumed { version, is_time_estimated: inode.is_store_time_estimated() })
     }
 
-    /// Like [`Step::presumed`], unless the step's page holds the result of a new listing.
+    /// Like [`Step::presumed`], but only if the step's page records that fingerprint. Returns the page's version.
     pub(super) fn presumed_in_manifest(&self) -> Option<Presumed> {
         let [object] = self.page.objects.as_slice() else { return None };
         let presumed = self.presumed().filter(|it| it.version.fingerprint == object.version.fingerprint)?;
