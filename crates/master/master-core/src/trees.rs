@@ -70,7 +70,8 @@ impl Trees {
     /// Schedules a step again after its result failed to reach the log.
     pub fn repeat_step(&mut self, id: IntentId) {
         if let Some(run) = self.runs.get_mut(&id) {
-            (run.is_busy, run.is_in_doubt) = (false, true);
+            run.is_busy = false;
+            run.is_in_doubt = true;
         }
     }
 }
@@ -122,6 +123,7 @@ impl Core {
             return;
         };
         let is_listing = matches!(tree.phase, TreePhase::Listing { .. });
+        // A listing changes nothing in the store, so it leaves no doubt to settle.
         let is_retry = run.is_in_doubt && !is_listing;
         if !is_wanted && tree.needs_caller() && !is_retry {
             if is_stopped || now.mono - *run.without_caller_since.get_or_insert(now.mono) >= CALLER_GRACE {
@@ -149,6 +151,7 @@ impl Core {
         let is_inherited = run.is_inherited;
         let relisted = run.relisted.clone();
         if tree.phase == (TreePhase::Listing { after: None }) {
+            // The listing would miss the object of an upload that is still completing.
             if self.shared.uploads.lock().may_complete(intent.mount, &tree.source.key, now.mono) {
                 return;
             }
@@ -223,12 +226,14 @@ impl Core {
             // The caller's request may have returned before the store produced this listing, so the listing is
             // discarded.
             Ok(TaskOutput::Tree(TreeStep::Listed { .. }, _)) if !is_wanted => {}
+            // The store has refused the presumed version, and the step has looked up the current one.
             Ok(TaskOutput::Tree(TreeStep::Listed { objects, .. }, _)) if is_deleting => {
                 run.relisted = Some(objects);
                 self.drive_tree(now, id);
             }
             Ok(TaskOutput::Tree(step, _)) if commits_unwanted => run.last_copies = Some(step),
             Ok(TaskOutput::Tree(step, error)) => {
+                // A request without a response may still have changed the store.
                 run.is_in_doubt = error.as_ref().is_some_and(TaskError::is_transient);
                 let failure = error.filter(|error| !error.is_transient()).map(|error| failure_of(error, level));
                 self.journal_step(now, id, step, failure);
@@ -242,8 +247,10 @@ impl Core {
             Err(error) if error.is_transient() && failures < ATTEMPTS_MAX => {
                 let delay = retry_delay(failures);
                 tracing::warn!(intent = %id, failures, ?delay, error = %error.message, "under-store request failed, retrying");
-                (run.failures, run.is_in_doubt) = (failures, true);
-                (run.not_before, run.last_error) = (now.mono + delay, Some(error));
+                run.failures = failures;
+                run.is_in_doubt = true;
+                run.not_before = now.mono + delay;
+                run.last_error = Some(error);
             }
             Err(error) => self.journal_step(now, id, TreeStep::Stop, Some(failure_of(error, level))),
         }
