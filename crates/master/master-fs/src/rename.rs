@@ -107,6 +107,7 @@ impl FileSystem {
                 Box::pin(self.wait_for_persists(operation, resolved.last().inode.id)).await?;
             }
             if resolved.last().inode.is_in_store() {
+                // The rename's steps reuse the responses to the lookups below, which saves round trips.
                 lookups = Box::pin(self.watch_lookups(&caller, operation, resolved.last(), &op.to)).await?;
             }
         }
@@ -117,8 +118,11 @@ impl FileSystem {
             }
             Ok::<(), Error>(())
         };
+        // This lookup precedes the intent. An unknown object would otherwise be hidden behind the reserved name, and a
+        // waiting create could overwrite it.
         let look_up_target = Box::pin(self.prepare_for(target, principal, operation, &op.to));
         let (target, ()) = futures::future::try_join(look_up_target, look_up_source).await?;
+        // A rename can move an entry past a listing, which must then read its page again.
         self.yield_to_listings(op).await?;
         Ok(PreparedRename { _guards: [source, target], _lookups: lookups })
     }

@@ -72,6 +72,7 @@ impl FileSystem {
                 Absence::ByPolicy => self.shared().config.negative_cache,
                 Absence::Presumed => self.shared().config.negative_cache.max(SAME_OPERATION_WINDOW),
             };
+            // A difference that was found in the directory puts the earlier responses about it in doubt.
             let due = self.checks.due.read().of(resolved.last().path.as_str()).listing;
             let is_known_missing = || {
                 let missing_at = self.checks.missing_at(resolved.mount.id, path);
@@ -92,12 +93,14 @@ impl FileSystem {
             }
             let _permit =
                 self.with_request_timeout(self.checks.request_locks.acquire(RequestKey::Lookup(path.clone()))).await?;
+            // The previous holder of the permit may have looked up the same path.
             if is_known_missing() || self.is_known(path).await? {
                 return Ok(());
             }
             let mut requested_at = self.checks.now(self.shared());
             let mut prior = if let Search::NewDirectory = search { Prior::Unlisted } else { Prior::None };
             if let Some(Answer::Found { info, seen, sent_at }) = answer {
+                // A response's age counts from the sending of its request.
                 requested_at = *sent_at;
                 prior = Prior::Found { info, seen: *seen };
             }
@@ -113,6 +116,7 @@ impl FileSystem {
                     loaded
                         .by_ref()
                         .for_each(|loaded_inode| self.checks.record_check(loaded_inode.inode.id, requested_at));
+                    // A listing pays only if reads follow, so successful lookups must earn each further page.
                     self.checks.neighbours.lock().record_hit(resolved.last().inode.id);
                 }
                 // Record the absence only if the directory dropped no name meanwhile. The store is not queried for a
@@ -148,7 +152,8 @@ impl FileSystem {
 
     /// Returns whether a listing of the deepest known directory has made a lookup unnecessary.
     async fn find_by_page(&self, resolved: &Resolved, demand: Demand, absence: Absence) -> Result<bool, Error> {
-        let (name, path) = (&resolved.missing[0], resolved.last().path.child(&resolved.missing[0]));
+        let name = &resolved.missing[0];
+        let path = resolved.last().path.child(name);
         let directory = Status::of(resolved.clone());
         let bound = self.listing_bound(&directory, demand);
         let trusts_listing = bound.trusts_absence && absence != Absence::Verified;
@@ -180,7 +185,8 @@ impl FileSystem {
 
     /// Loads the first unknown page of a directory in which several names were looked up. Returns whether it did.
     async fn list_neighbours(&self, directory: &Status, path: &GfsPath, bound: Bound) -> Result<bool, Error> {
-        let (inode, now) = (&directory.spot.inode, self.shared().clock.monotonic());
+        let inode = &directory.spot.inode;
+        let now = self.shared().clock.monotonic();
         let gap =
             self.checks.ranges(inode.id, |ranges| Some(ranges.first_gap(|it| it.is_valid_for(inode))?.to_owned()));
         let gap = gap.unwrap_or_default();
