@@ -39,6 +39,7 @@ impl Vfs {
             return Err(Errno::EACCES);
         }
         let was_accepted = self.close_duplicate(caller).await;
+        // A retry that names the same node comes through a bind mount, whose root is never looked up.
         let opened = if self.refusals.is_repeated(caller, id) || self.is_inherited_refusal(caller) {
             let opened = Box::pin(self.open_bound(caller, id, flags)).await;
             self.end_retries(caller, id);
@@ -98,6 +99,7 @@ impl Vfs {
         }
         if !truncates {
             let requested = Instant::now();
+            // Without a truncation, the changes build on this version, and their commit is conditional on it.
             Box::pin(self.verify_for_writing(caller, &node, attempt)).await?;
             // The verification gives up on a slow store.
             let is_verified = node.state.lock().fetched >= requested;
@@ -148,6 +150,8 @@ impl Vfs {
         flags: OpenFlags,
         attempt: Attempt,
     ) -> Result<Opened> {
+        // The master's entry can be older than the object. Once the program has seen the old length, a read that needs
+        // the store could only fail.
         let preread = Box::pin(self.verify_for_reading(caller, &node, attempt)).await?;
         let entry = node.entry();
         if node.dirty().is_none() {
@@ -278,7 +282,9 @@ impl Vfs {
         let mut state = node.state.lock();
         let is_closed = state.handles == 0;
         if is_closed {
-            (state.dirty, state.backing_id, content.passthrough.backing) = (None, None, None);
+            state.dirty = None;
+            state.backing_id = None;
+            content.passthrough.backing = None;
         }
         let is_only_local = state.link == Link::Unlinked || content.changes.as_ref().is_some_and(|it| it.is_diverged());
         if is_closed || (state.writers == 0 && state.dirty.is_none() && !is_only_local) {
@@ -322,6 +328,8 @@ impl Vfs {
             Err(Errno::ESTALE) => false,
             Err(errno) => return Err(errno),
         };
+        // `ESTALE` makes the kernel repeat its lookup and permission check, but only once. A retry therefore never
+        // fails because of a further change.
         if (is_current && !self.walks.is_diverted(caller, &known.status.path)) || attempt != Attempt::First {
             return Ok(());
         }
@@ -384,7 +392,8 @@ impl Vfs {
     }
 
     fn opened(&self, handle: &Handle, open_flags: OpenFlags) -> Opened {
-        let (options, state) = (&self.config.options, handle.node.state.lock());
+        let options = &self.config.options;
+        let state = handle.node.state.lock();
         // The file has grown, or the kernel has its attributes from the previous daemon.
         if !state.is_announced() {
             self.kernel.invalidate_attributes(handle.node.id);
