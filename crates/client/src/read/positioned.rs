@@ -107,6 +107,12 @@ impl Generation {
         })
     }
 
+    /// Returns whether an earlier positioned read has left a lease on the block at `offset`.
+    pub(super) fn holds_lease_at(&self, offset: u64) -> bool {
+        let part = plan::block_ranges(&self.status.blocks, offset, self.status.length).next();
+        part.is_some_and(|part| self.leases.lock().iter().any(|lease| lease.covers(part.block)))
+    }
+
     /// Keeps a lease for the next positioned read, and releases the least recently used one at the limit.
     pub(super) fn retain_lease(&self, lease: &Arc<FdLease>) {
         let mut leases = self.leases.lock();

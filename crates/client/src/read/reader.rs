@@ -93,6 +93,12 @@ impl Reader {
         self
     }
 
+    /// Returns whether the file was fully cached, and a positioned read at `offset` needs only a file on this host.
+    #[doc(hidden)]
+    pub fn is_local_at(&self, offset: u64) -> bool {
+        self.current().holds_lease_at(offset) && !self.is_cold()
+    }
+
     /// Returns the offset of the next sequential read.
     pub fn position(&self) -> u64 {
         self.current().cursor.position

@@ -82,6 +82,7 @@ struct LeaseConnection {
 /// A lease on the descriptor and checksums of one block file.
 pub(crate) struct FdLease {
     connection: Arc<LeaseConnection>,
+    block: BlockId,
     acquired: Instant,
     /// `None` once the lease is released.
     leased: Mutex<Option<Arc<LeasedFile>>>,
@@ -94,15 +95,21 @@ pub(crate) struct FdLease {
 }
 
 impl FdLease {
-    fn new(connection: Arc<LeaseConnection>, acquired: Instant, leased: LeasedFile) -> Arc<FdLease> {
+    fn new(connection: Arc<LeaseConnection>, block: BlockId, acquired: Instant, leased: LeasedFile) -> Arc<FdLease> {
         Arc::new(FdLease {
             connection,
+            block,
             acquired,
             reported_bytes: AtomicU64::new(0),
             unread_bytes: leased.unread_bytes,
             leased: Mutex::new(Some(Arc::new(leased))),
             usage: Mutex::default(),
         })
+    }
+
+    /// Returns whether `block` can still be read with this lease.
+    pub(crate) fn covers(&self, block: BlockId) -> bool {
+        self.block == block && self.leased.lock().is_some()
     }
 
     /// Counts bytes that a caller received, and the reads that began with them.
@@ -264,7 +271,7 @@ impl LeaseTable {
             return;
         };
         for (block, leased) in blocks.iter().zip(files) {
-            let lease = leased.map(|leased| FdLease::new(connection.clone(), Instant::now(), leased));
+            let lease = leased.map(|leased| FdLease::new(connection.clone(), *block, Instant::now(), leased));
             let entry = match &lease {
                 Some(lease) => LeaseEntry::Leased(Arc::downgrade(lease)),
                 None => LeaseEntry::Refused(Instant::now()),

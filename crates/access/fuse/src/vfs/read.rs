@@ -144,7 +144,14 @@ impl Vfs {
                 }
             }
         };
-        let streamed = reading.read_ahead.read(&range, open).await;
+        // The kernel's own read-ahead already overlaps such requests with the program. A stream would only pass their
+        // data through another thread.
+        let is_read_ahead = !self.config.options.direct_io && range.end - range.start >= CHUNK_BYTES / 2;
+        let streamed = if is_read_ahead && reading.reader.is_local_at(range.start) {
+            Ok(None)
+        } else {
+            reading.read_ahead.read(&range, open).await
+        };
         let reading = slot.insert(reading);
         if let Some(parts) = streamed.map_err(inode_errno)? {
             return Ok(parts);

@@ -65,7 +65,7 @@ impl LocalCopy {
         // has counted the first byte.
         lease.record_use(length.saturating_sub(1), 0);
         let mut renewal = JoinSet::new();
-        renewal.spawn(renew(lease, block));
+        renewal.spawn(renew(lease));
         Ok(LocalCopy { leased, verified, _renewal: renewal })
     }
 }
@@ -77,13 +77,14 @@ impl AsFd for LocalCopy {
 }
 
 /// Takes each new lease before releasing the previous one, so that the block is never evictable.
-async fn renew(mut lease: Arc<FdLease>, block: BlockId) {
+async fn renew(mut lease: Arc<FdLease>) {
+    let block = lease.block;
     loop {
         sleep_until(lease.acquired + RENEW_AFTER).await;
         let connection = lease.connection.clone();
         let acquired = Instant::now();
         match connection.request(&[block]).await.and_then(|mut leases| leases.pop()?) {
-            Some(leased) => lease = FdLease::new(connection, acquired, leased),
+            Some(leased) => lease = FdLease::new(connection, block, acquired, leased),
             None => sleep(RETRY_INTERVAL).await,
         }
     }
