@@ -118,8 +118,19 @@ def test_a_lagging_page_undoes_no_change(cluster, bucket, proxy, s3):
         assert known(cluster) == expected
 
 
-@pytest.mark.parametrize("fault", ["hold", "refuse"])
-def test_lookups_keep_the_bound_while_a_page_fails(cluster, bucket, proxy, fault):
+def test_one_stalled_page_does_not_hold_up_a_pass(cluster, bucket, proxy):
+    keys = tree("classes", 60)
+    bucket.put_many(dict.fromkeys(keys, b"x"))
+    cluster.cli("fs", "loadMetadata", "-R", "/data")
+    client = expire(cluster, proxy)
+    with proxy.hold("ListObjects", where=lambda request: request.query["max-keys"] == "1000", times=1) as stalled:
+        assert all(map(client.status, keys))
+        assert len(stalled.wait()) == 1 and len(pages(proxy)) == 2
+    assert len(proxy.requests("HeadObject")) <= 2 * LOOKUPS_PER_LISTING
+
+
+@pytest.mark.parametrize("fault, requests", [("hold", 2), ("refuse", 1)])
+def test_lookups_keep_the_bound_while_a_page_fails(cluster, bucket, proxy, fault, requests):
     keys = tree("classes", 30)
     bucket.put_many(dict.fromkeys(keys, b"x"))
     cluster.cli("fs", "loadMetadata", "-R", "/data")
@@ -127,7 +138,7 @@ def test_lookups_keep_the_bound_while_a_page_fails(cluster, bucket, proxy, fault
     client = expire(cluster, proxy)
     with getattr(proxy, fault)("ListObjects") as listings:
         lengths = [client.status(key).length for key in keys[: LOOKUPS_PER_LISTING + 2]]
-        assert len(listings.wait()) == 1
+        assert len(listings.wait(requests)) == requests
     assert lengths[-3:] == [1, 6, 1]
 
 

@@ -104,13 +104,17 @@ impl Bets {
         self.credit.get(&mount).is_none_or(|credit| *credit >= 0)
     }
 
-    /// Pays for a listing. Returns false if the earlier ones have not paid off.
+    /// Pays for a listing. Returns false, and pays nothing, if the earlier ones have not paid off.
     pub fn place(&mut self, mount: MountId) -> bool {
         let is_solvent = self.is_solvent(mount);
         if is_solvent {
-            self.earn(mount, -LISTING);
+            self.pay_for_listing(mount);
         }
         is_solvent
+    }
+
+    pub fn pay_for_listing(&mut self, mount: MountId) {
+        self.earn(mount, -LISTING);
     }
 
     /// Records a recheck in a directory with this many entries, and returns whether to list the page for it. Lookups
