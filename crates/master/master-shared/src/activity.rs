@@ -44,6 +44,13 @@ impl ActivityHistory {
         });
     }
 
+    /// Drops the workers' saturation so far. It says nothing about a cluster that has gained a worker since.
+    pub fn forget_saturation(&self) {
+        for interval in self.intervals.lock().iter_mut().filter(|interval| !interval.workers.is_empty()) {
+            Arc::make_mut(interval).workers.clear();
+        }
+    }
+
     /// Adds up the intervals that overlap the `period` before `now`. With `only_user`, omits the reads of all others.
     pub fn sum(&self, now: Monotonic, period: Duration, only_user: Option<&str>) -> Interval {
         let intervals = self.intervals.lock().clone();
