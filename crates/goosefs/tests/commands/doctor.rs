@@ -2,6 +2,44 @@
 
 use super::{block_on, json_number, run_err, run_ok, run_with_code};
 use crate::support::{BUCKET, Bucket, Local};
+use meta::{Change, Changes, Family, Key, ROOT, Read as _, Store as _, edge_key};
+use std::path::Path;
+use store::{RocksConfig, RocksStore};
+
+/// Deletes the record of a name in the root directory from the metastore of a stopped master.
+fn lose_name(metastore: &Path, name: &str) {
+    let cluster = RocksStore::cluster_of(metastore).expect("the metastore is formatted");
+    let store = RocksStore::open(metastore, &RocksConfig::default(), cluster).expect("the master has stopped");
+    let key = edge_key(ROOT, &types::Name::new(name).expect("a valid name"));
+    assert!(store.get(Family::Edges, &key).expect("readable").is_some());
+    let changes =
+        vec![Change { family: Family::Edges, key: Key::new(&key), value: None }, store::invalidate_live_bitmap()];
+    store.commit(&Changes { changes, applied: store.applied() }).expect("committed");
+    store.flush().expect("flushed");
+}
+
+#[test]
+fn the_advised_repair_brings_back_the_files_of_a_lost_directory() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let home = dir.path();
+    let mut local = Local::start(&home.join("goosefs"));
+    std::fs::write(home.join("report"), "figures").expect("written");
+    run_ok(&local, home, &["fs", "mkdir", "/lost"]);
+    let source = home.join("report").display().to_string();
+    let cache_only = "-Dgoosefs.user.file.writetype.default=MUST_CACHE";
+    run_ok(&local, home, &[cache_only, "fs", "copyFromLocal", &source, "/lost/report"]);
+    local.stop();
+    lose_name(&home.join("goosefs/state/metastore"), "lost");
+    local.restart();
+
+    let (code, output) = run_with_code(&local, home, &["fsadmin", "doctor", "metadata"]);
+    assert!(code == 1 && output.contains("orphans: ") && output.contains("Run with --repair"), "{output}");
+    let (code, output) = run_with_code(&local, home, &["fsadmin", "doctor", "metadata", "--repair"]);
+    assert!(code == 0 && output.starts_with("Repaired: "), "{output}");
+    let output = run_ok(&local, home, &["fsadmin", "doctor", "metadata"]);
+    assert_eq!(output, "Nothing is wrong: the metadata records are consistent.\n");
+    assert_eq!(run_ok(&local, home, &["fs", "cat", "/lost+found-*/report"]), "figures");
+}
 
 #[test]
 fn doctor_reports_a_healthy_cluster_and_lists_lost_storage_by_worker() {
