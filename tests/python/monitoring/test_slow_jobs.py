@@ -5,22 +5,26 @@ import itertools
 import json
 import re
 import shlex
-import threading
+import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from bench.network import LimitedNetwork, why_limits_unavailable
-from conftest import eventually, free_ports, get
+from bench.network import private, why_limits_unavailable
+from conftest import eventually, get
 from launcher import ServerProcess, command_line
 from monitoring.activity import MIB, SOURCES, await_row, top
-from stores.cluster import store_flags
+from monitoring.saturation import assert_no_advice_for_a_while, repeating
+from stores.cluster import Cluster, store_flags
 from stores.s3 import ACCESS_KEY, REGION, SECRET_KEY
+from zones.region import Namespace
 
 pytestmark = pytest.mark.full
 
 QUOTA = "goosefs.worker.tieredstore.level0.dirs.quota"
+SERVER_HOST = "10.0.0.1"
+JOB_HOST = "10.0.0.2"
 
 
 def upload(bucket, count, size, key="set/{}"):
@@ -171,48 +175,81 @@ def test_a_rate_limit(cluster, fs, bucket, limit):
     assert advice(cluster) == []
 
 
-def test_a_saturated_worker(start_local, tmp_path):
+def connect_host(cleanup, worker_port):
+    """Connects a new host to this one. The worker on `worker_port` may send it 6 MiB per second."""
+    host = Namespace(cleanup)
+    for command in [
+        f"ip link add downlink type veth peer name uplink netns {host.path}",
+        f"ip address add {SERVER_HOST}/24 dev downlink",
+        "ip link set downlink up",
+        "tc qdisc add dev downlink root handle 1: htb",
+        "tc class add dev downlink parent 1: classid 1:1 htb rate 6mibps burst 256k cburst 256k quantum 65536",
+        f"tc filter add dev downlink parent 1: protocol ip u32 match ip sport {worker_port} 0xffff flowid 1:1",
+    ]:
+        subprocess.run(command.split(), check=True)
+    host.ip(f"address add {JOB_HOST}/24 dev uplink")
+    host.ip("link set uplink up")
+    return host
+
+
+def limited_bytes():
+    """Returns the bytes that the kernel has sent under the limit of `connect_host`."""
+    statistics = subprocess.check_output(["tc", "-s", "class", "show", "dev", "downlink"], text=True)
+    return int(re.search(r"Sent (\d+) bytes", statistics)[1])
+
+
+SLOW_COPY = pytest.mark.xfail(strict=True, reason="saturation during the copy keeps the advice for five minutes")
+
+
+# The larger file takes more than 10 s to reach the new worker, because the copy shares the saturated link.
+@pytest.mark.parametrize("size", [2 * MIB, pytest.param(8 * MIB, marks=SLOW_COPY)])
+def test_a_saturated_worker(tmp_path, size):
     if reason := why_limits_unavailable():
         pytest.skip(reason)
     with contextlib.ExitStack() as cleanup:
-        network = LimitedNetwork(cleanup)
-        cluster = start_local()
-        (cluster.store / "model").write_bytes(b"x" * 4 * MIB)
+        cleanup.enter_context(private())
+        hosts = {}
+        for role in ["master", "worker"]:
+            hosts |= {f"goosefs.{role}.hostname": SERVER_HOST, f"goosefs.{role}.bind.host": "0.0.0.0"}
+        cluster = Cluster(tmp_path / "first", hosts)
+        cleanup.callback(cluster.close)
+        job_host = connect_host(cleanup, cluster.ports["worker"])
+        cluster.start()
+        (cluster.store / "model").write_bytes(b"x" * size)
         cluster.cli("fs", "load", "/model")
-        network.limit(cluster.ports["worker"], 6 * MIB)
+        remote = {"GOOSEFS_MASTER_ADDR": f"{SERVER_HOST}:{cluster.ports['rpc']}"}
+        sizes = []
 
-        def read(is_done):
-            while not is_done.is_set():
-                assert len(cluster.cli("fs", "cat", "/model", "-Dgoosefs.user.short.circuit.enabled=false")) == 4 * MIB
+        def read():
+            with job_host.entered():
+                sizes.append(len(cluster.cli("fs", "cat", "/model", environment=remote)))
 
-        def read_until(condition, what):
-            is_done = threading.Event()
-            with ThreadPoolExecutor(8) as pool:
-                readers = [pool.submit(read, is_done) for _ in range(8)]
-                try:
-                    eventually(condition, 90, what)
-                finally:
-                    is_done.set()
-            for reader in readers:
-                reader.result()
+        with repeating(read, threads=8):
+            found = diagnosis(cluster, "saturated-worker")
+            assert f"{SERVER_HOST}:{cluster.ports['worker']}" in found["evidence"] and "network" in found["evidence"]
+            assert limited_bytes() >= sum(sizes)
 
-        read_until(lambda: advice(cluster), "advice")
-        found = diagnosis(cluster, "saturated-worker")
-        assert cluster.worker_address in found["evidence"] and "network" in found["evidence"]
+            settings = cluster.settings() | {
+                "goosefs.master.hostname": SERVER_HOST,
+                "goosefs.worker.hostname": JOB_HOST,
+                "goosefs.work.dir": tmp_path / "second",
+                "goosefs.security.secret.key.file": cluster.directory / "secret.key",
+                QUOTA: "64MB",
+            }
+            command = command_line(cluster.binary, shlex.split(found["command"])[1:], settings)
+            with job_host.entered():
+                second = ServerProcess(command, tmp_path / "second.log", env=cluster.environment)
+                cleanup.callback(second.close)
+                second.wait_for_http(cluster.ports["worker_web"])
+            eventually(lambda: JOB_HOST in cluster.cli("fs", "location", "/model"), 90, "a copy on the new worker")
 
-        rpc, web = free_ports(2)
-        settings = cluster.settings() | {
-            "goosefs.work.dir": tmp_path / "second",
-            "goosefs.security.secret.key.file": cluster.directory / "secret.key",
-            "goosefs.worker.rpc.port": rpc,
-            "goosefs.worker.web.port": web,
-            "goosefs.worker.tieredstore.level0.dirs.quota": "64MB",
-        }
-        command = command_line(cluster.binary, shlex.split(found["command"])[1:], settings)
-        second = ServerProcess(command, tmp_path / "second.log", env=cluster.environment)
-        cleanup.callback(second.close)
-        second.wait_for_http(web)
-        read_until(lambda: f":{rpc}" in cluster.cli("fs", "location", "/model"), "the new worker to share the load")
+            earlier_limited_bytes = limited_bytes()
+            earlier_reads = len(sizes)
+            eventually(lambda: advice(cluster) == [], 40, "the advice to end")
+            assert_no_advice_for_a_while(lambda: advice(cluster))
+        assert set(sizes) == {size}
+        # The limited link has carried at most the eight reads that were in progress, and their headers.
+        assert limited_bytes() - earlier_limited_bytes < 9 * size < sum(sizes[earlier_reads:])
 
 
 def test_a_namespace_that_bypasses_the_cache(start_cluster, bucket, proxy):
