@@ -63,8 +63,8 @@ def test_the_failed_checks_of_writing_are_listed(bucket, proxy, tmp_path):
     with contextlib.closing(Account(tmp_path / "home", proxy.endpoint)) as user:
         text = json.loads(user.run("doctor", "--json", "--write", uri).stdout)["store"]["writing"]["text"]
         count, command, first = re.match(
-            r"(\d+) of \d+ checks failed, which `goosefs (.*?)` lists; (\w+):", text
+            r"(\d+) of \d+ checks failed, which `goosefs (.*?)` .*?lists; (\w+):", text
         ).groups()
-        listing = user.run(*shlex.split(command), "--path", uri)
+        listing = user.run(*shlex.split(command))
     failures = re.findall(r"^FAIL  (\w+):", listing.stdout, re.MULTILINE)
     assert len(failures) == int(count) and failures[0] == first, listing.stdout + listing.stderr

@@ -198,11 +198,8 @@ def limited_bytes():
     return int(re.search(r"Sent (\d+) bytes", statistics)[1])
 
 
-SLOW_COPY = pytest.mark.xfail(strict=True, reason="saturation during the copy keeps the advice for five minutes")
-
-
 # The larger file takes more than 10 s to reach the new worker, because the copy shares the saturated link.
-@pytest.mark.parametrize("size", [2 * MIB, pytest.param(8 * MIB, marks=SLOW_COPY)])
+@pytest.mark.parametrize("size", [2 * MIB, 8 * MIB])
 def test_a_saturated_worker(tmp_path, size):
     if reason := why_limits_unavailable():
         pytest.skip(reason)

@@ -14,11 +14,15 @@ use types::{Activity, ActivityTable, GfsPath, Monotonic, MountId, WorkerId};
 /// The time that the history covers.
 pub const HISTORY: Duration = Duration::from_secs(300);
 const INTERVAL: Duration = Duration::from_secs(5);
+/// How long saturation is remembered while reads go on, once a saturated cluster has gained a worker.
+const SATURATION_AFTER_RELIEF: Duration = Duration::from_secs(20);
 
 #[derive(Default)]
 pub struct ActivityHistory {
     /// Oldest first. A report shares the intervals, so that it adds them up without the lock.
     intervals: Mutex<VecDeque<Arc<Interval>>>,
+    /// When a worker last started while the history showed a saturated one.
+    relieved_at: Mutex<Option<Monotonic>>,
 }
 
 /// The activity since `start`.
@@ -38,16 +42,17 @@ impl ActivityHistory {
                 interval.table.add(&row.user, &directory, convert::activity::from_wire(row.counts));
             }
             report.stores.iter().for_each(|load| interval.add_load(load));
-            if let Some(saturation) = &report.saturation {
+            if let Some(saturation) = report.saturation.as_ref().filter(|it| **it != Saturation::default()) {
                 interval.add_saturation(worker, saturation);
             }
         });
     }
 
-    /// Drops the workers' saturation so far. It says nothing about a cluster that has gained a worker since.
-    pub fn forget_saturation(&self) {
-        for interval in self.intervals.lock().iter_mut().filter(|interval| !interval.workers.is_empty()) {
-            Arc::make_mut(interval).workers.clear();
+    /// Shortens the memory of saturation, which the new worker may end. That takes a while, because its copies share
+    /// the saturated link or disk.
+    pub fn record_new_worker(&self, now: Monotonic) {
+        if self.intervals.lock().iter().any(|interval| !interval.workers.is_empty()) {
+            *self.relieved_at.lock() = Some(now);
         }
     }
 
@@ -68,6 +73,12 @@ impl ActivityHistory {
         let mut intervals = self.intervals.lock();
         if intervals.back().is_none_or(|last| now - last.start >= INTERVAL) {
             intervals.retain(|interval| now - interval.start < HISTORY);
+            if self.relieved_at.lock().is_some_and(|at| now - at < HISTORY) {
+                let older = intervals.iter_mut().filter(|interval| now - interval.start > SATURATION_AFTER_RELIEF);
+                for interval in older.filter(|interval| !interval.workers.is_empty()) {
+                    Arc::make_mut(interval).workers.clear();
+                }
+            }
             if let Some(last) = intervals.back_mut() {
                 Arc::make_mut(last).table.summarize(ActivityTable::RESOLUTION);
             }
@@ -117,5 +128,24 @@ mod tests {
         assert_eq!((sum.start, sum.table.total().reads), (at(990), 12));
         assert_eq!(history.sum(at(1_002), HISTORY, Some("bob")).table.total().reads, 0);
         assert_eq!(history.sum(at(2_000), HISTORY, None).table.total().reads, 0);
+    }
+
+    #[test]
+    fn only_a_worker_that_starts_after_a_saturation_shortens_its_memory() {
+        let history = ActivityHistory::default();
+        let at = |seconds| Monotonic(Duration::from_secs(seconds));
+        let saturated_ms_after = |seconds: std::ops::Range<u64>, network_ms| {
+            let saturation = Some(Saturation { network_ms, ..Saturation::default() });
+            let report = WorkerActivity { saturation, ..WorkerActivity::default() };
+            seconds.clone().for_each(|second| history.record_worker(at(second), WorkerId(1), &report));
+            history.sum(at(seconds.end), HISTORY, None).workers.values().map(|it| it.network_ms).sum::<u64>()
+        };
+        assert_eq!(saturated_ms_after(0..10, 0), 0);
+        history.record_new_worker(at(10));
+        saturated_ms_after(10..40, 1_000);
+        assert_eq!(saturated_ms_after(40..100, 0), 30_000);
+        history.record_new_worker(at(100));
+        assert_eq!(saturated_ms_after(100..115, 1_000), 15_000);
+        assert_eq!(saturated_ms_after(115..140, 0), 0);
     }
 }

@@ -16,7 +16,10 @@ pub fn adapt_to_mount(diagnoses: &mut [Diagnosis], mount_point: &Path, settings:
             "cache-too-small" | "saturated-worker" if is_private => {
                 diagnosis.remedy = match diagnosis.cause.as_str() {
                     "cache-too-small" => "Unmount, and mount again with a larger --cache-size:",
-                    _ => "Unmount, and mount again with a --cache-dir on a faster disk, or spread the job over hosts:",
+                    _ => {
+                        "Spread the job over more hosts. If the disks are the cause, you can instead unmount, and \
+                         mount again with a --cache-dir on a faster disk:"
+                    }
                 }
                 .to_owned();
                 diagnosis.command = format!("goosefs umount {directory}");

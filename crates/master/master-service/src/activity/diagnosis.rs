@@ -148,7 +148,7 @@ fn saturated_worker(shared: &Shared, history: &Interval) -> Option<Diagnosis> {
             saturated.count(),
             shared.addresses.live_count()
         ),
-        remedy: "Spread the load by starting another worker, preferably on a host where the job runs:".to_owned(),
+        remedy: "Start another worker on each host where the job runs, so that its reads stay on that host:".to_owned(),
         command: "goosefs worker".to_owned(),
     })
 }

@@ -83,7 +83,7 @@ impl WorkerService {
         if !shared.registry.lock().finish_registration(id, epoch, shared.clock.monotonic()) {
             return Err(Error::Refused(format!("{id} has a newer registration")).into());
         }
-        shared.activity.forget_saturation();
+        shared.activity.record_new_worker(shared.clock.monotonic());
         if shared.leads() {
             self.handle.send(Event::WorkerReady(id))?;
         }

@@ -53,7 +53,7 @@ pub async fn run(uri: &str, options: StoreOptions, may_write: bool, json: bool) 
     let mut checks = Checks::default();
     Box::pin(check_reading(&target, &mut checks)).await?;
     if may_write && checks.have_passed() {
-        checks.add("writing", Box::pin(check_writing(&target)).await);
+        checks.add("writing", Box::pin(check_writing(uri, &target)).await);
     }
     if json {
         let document = |check: &Check| (check.name, json!({ "problem": check.outcome.is_err(), "text": check.text() }));
@@ -155,19 +155,20 @@ fn ranges_of(file: &ObjectInfo) -> impl Iterator<Item = (&Key, Range<u64>)> {
     starts.map(|start| (&file.key, start..file.length.min(start + RANGE_BYTES)))
 }
 
-async fn check_writing(target: &StoreTarget) -> anyhow::Result<String> {
+async fn check_writing(uri: &str, target: &StoreTarget) -> anyhow::Result<String> {
     let report = ufs_tests::run_suite(target).await?;
     report.ending?;
     let count = report.results.len();
+    let command = format!("`goosefs runUfsTests --path {}` with the same store options", types::shell_word(uri));
     let failures: Vec<_> =
         report.results.iter().filter_map(|(name, failure)| Some((name, failure.as_ref()?))).collect();
     if let Some((name, failure)) = failures.first() {
-        bail!("{} of {count} checks failed, which `goosefs runUfsTests` lists; {name}: {failure}", failures.len());
+        bail!("{} of {count} checks failed, which {command} lists; {name}: {failure}", failures.len());
     }
     let weaker_count = ufs_tests::weaker_guarantees(report.capabilities).len();
     Ok(match weaker_count {
         0 => format!("{count} checks passed"),
-        _ => format!("{count} checks passed; `goosefs runUfsTests` lists the weaker guarantees ({weaker_count})"),
+        _ => format!("{count} checks passed; {command} lists the weaker guarantees ({weaker_count})"),
     })
 }
 
