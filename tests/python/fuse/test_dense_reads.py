@@ -3,6 +3,7 @@
 import errno
 import io
 import json
+import math
 import os
 import random
 import re
@@ -24,13 +25,19 @@ from stores.s3 import Bucket
 # moto is too slow for many ranges of a large object.
 pytestmark = pytest.mark.minio
 
-TENSOR = 6 * MIB
-TENSORS = 24
+# A tensor needs 4 MiB to count as a large extent. This size also makes it straddle the prefetched ranges of 4 MiB.
+TENSOR = 9 * MIB // 2
+TENSORS = 25
 # Enough tensors for the pattern to be detected. They leave a gap in the middle of the file.
-FIRST = [3, 21, 1, 19]
-GAP = range(36 * MIB, 108 * MIB)
+FIRST = [3, 23, 1, 21]
+# The gap has one range more than the 16 that a mount requests at a time.
+GAP = range(24 * MIB, 92 * MIB)
 CACHE = {"goosefs.worker.tieredstore.level0.dirs.quota": "1GB"}
+# One boundary between the model's blocks is in the gap, and the other in tensor 21.
+THREE_BLOCKS = CACHE | {"goosefs.user.block.size.bytes.default": "48MB"}
 ONE_CONNECTION = {"goosefs.worker.ufs.read.parallelism": 1}
+COLUMN_CHUNK = 5 * MIB
+ROW_GROUPS = 5
 
 LOAD_TENSORS = """
 import json, random, safetensors, zlib
@@ -53,22 +60,44 @@ def weights():
 
 
 @pytest.fixture(scope="module")
-def model_bucket(minio_server, weights):
-    bucket = Bucket(minio_server)
-    bucket.put("model", weights)
-    return bucket
+def shared_bucket(minio_server):
+    return Bucket(minio_server)
 
 
-@pytest.fixture
-def model(weights, proxy):
-    """The content of /data/model. Tests share its bucket, so they cannot change it."""
-    proxy.refuse(where=lambda request: request.method not in ("GET", "HEAD"))
+@pytest.fixture(scope="module")
+def model(shared_bucket, weights):
+    """The content of /data/model."""
+    shared_bucket.put("model", weights)
     return weights
 
 
+@pytest.fixture(scope="module")
+def large_model(shared_bucket):
+    """The content of /data/large. In a smaller file, random reads are closer together, and so fetch more."""
+    data = content(144 * MIB)
+    shared_bucket.put("large", data)
+    return data
+
+
+@pytest.fixture(scope="module")
+def column(shared_bucket):
+    """The content of each column of /data/table."""
+    data = content(ROW_GROUPS * COLUMN_CHUNK)
+    array = pyarrow.Array.from_buffers(pyarrow.int64(), len(data) // 8, [None, pyarrow.py_buffer(data)])
+    table = pyarrow.table({f"c{number}": array for number in range(10)})
+    stored = io.BytesIO()
+    pyarrow.parquet.write_table(table, stored, COLUMN_CHUNK // 8, use_dictionary=False, compression="none")
+    shared_bucket.put("table", stored.getvalue())
+    return data
+
+
 @pytest.fixture
-def bucket(request, minio_server):
-    return request.getfixturevalue("model_bucket") if "model" in request.fixturenames else Bucket(minio_server)
+def bucket(request, minio_server, proxy):
+    """The shared bucket, which a test cannot change, if the test takes one of its objects. Otherwise a new one."""
+    if "shared_bucket" not in request.fixturenames:
+        return Bucket(minio_server)
+    proxy.refuse(where=lambda it: it.method not in ("GET", "HEAD"))
+    return request.getfixturevalue("shared_bucket")
 
 
 def read_tensors(file, model, numbers):
@@ -111,13 +140,13 @@ def check_parallel_load(mount, model, proxy):
 
 
 def test_shuffled_tensors_are_fetched_in_parallel_and_once(model, start_cluster, start_mount, proxy):
-    check_parallel_load(start_mount(start_cluster(CACHE)), model, proxy)
+    check_parallel_load(start_mount(start_cluster(THREE_BLOCKS)), model, proxy)
 
 
 def test_small_tensors_of_a_model_file_are_fetched_in_parallel(weights, bucket, start_cluster, start_mount, proxy):
     bucket.put("model.safetensors", weights)
-    starts = [start for start in range(MIB, len(weights), 3 * MIB) if start not in GAP]
-    mount = start_mount(start_cluster(CACHE))
+    starts = [start for start in range(MIB, len(weights), 2 * MIB) if start not in GAP]
+    mount = start_mount(start_cluster(THREE_BLOCKS))
     with open(mount / "model.safetensors", "rb") as file, proxy.hold("GetObject", where=is_in_gap) as held:
         os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_RANDOM)
         for start in random.Random(0).sample(starts, 20):
@@ -132,11 +161,11 @@ def test_each_worker_prefetches_its_own_blocks(weights, start_fleet, start_mount
     fleet.run("fs", "copyFromLocal", tmp_path / "model", "/data/model", settings=settings)
     check_parallel_load(start_mount(fleet), weights, proxy)
     counts = [len(fleet.blocks(worker)) for worker in range(3)]
-    assert max(counts) < sum(counts) == len(weights) // (8 * MIB)
+    assert max(counts) < sum(counts) == math.ceil(len(weights) / (8 * MIB))
 
 
 def test_the_prefetch_works_over_tls(model, bucket, start_secured, proxy):  # noqa: F811
-    cluster = start_secured(CACHE)
+    cluster = start_secured(THREE_BLOCKS)
     cluster.mount("data", f"s3://{bucket.name}/", proxy.endpoint)
     with Mount(cluster, site=cluster.admin.site.path) as mount:
         check_parallel_load(mount, model, proxy)
@@ -155,7 +184,7 @@ def test_safetensors_loads_tiny_and_huge_tensors_with_large_requests(bucket, sta
     import numpy
     import safetensors.numpy
 
-    sizes = [48 * MIB] + [4096, TENSOR] * 32
+    sizes = [48 * MIB] + [4096, 6 * MIB] * 32
     tensors = {f"{n:02}": numpy.frombuffer(content(size, n), numpy.uint8) for n, size in enumerate(sizes)}
     bucket.put("model", safetensors.numpy.save(tensors))
     cluster = start_cluster(CACHE)
@@ -167,7 +196,7 @@ def test_safetensors_loads_tiny_and_huge_tensors_with_large_requests(bucket, sta
 
 
 def test_closing_the_file_cancels_the_prefetch(model, start_cluster, start_mount, proxy):
-    cluster = start_cluster(CACHE)
+    cluster = start_cluster(THREE_BLOCKS)
     mount = start_mount(cluster)
     with proxy.hold("GetObject", where=is_in_gap) as held:
         with open(mount / "model", "rb") as file:
@@ -179,7 +208,7 @@ def test_closing_the_file_cancels_the_prefetch(model, start_cluster, start_mount
 
 def test_an_overwrite_during_the_prefetch_never_mixes_versions(weights, bucket, start_cluster, start_mount, proxy):
     bucket.put("model", weights)
-    mount = start_mount(start_cluster(CACHE))
+    mount = start_mount(start_cluster(THREE_BLOCKS))
     newer = weights[::-1]
     with open(mount / "model", "rb") as file:
         with proxy.hold("GetObject", where=is_in_gap) as held:
@@ -193,18 +222,18 @@ def test_an_overwrite_during_the_prefetch_never_mixes_versions(weights, bucket, 
 
 
 def test_the_prefetch_resumes_after_failed_fetches(model, start_cluster, start_mount, proxy):
-    cluster = start_cluster(CACHE)
+    cluster = start_cluster(THREE_BLOCKS)
     with open(start_mount(cluster) / "model", "rb") as file:
         with proxy.refuse("GetObject", where=is_in_gap) as refused:
             read_tensors(file, model, FIRST)
             refused.wait()
             eventually(lambda: worker_metric(cluster, "active_fetches") == 0)
-        read_tensors(file, model, [23, 0, 20, 2, 22])
+        read_tensors(file, model, [24, 22, 2, 0])
         eventually(lambda: requested_bytes(proxy, lambda it: is_in_gap(it) and it.status == 206) >= len(GAP), 60)
 
 
 def test_a_restart_during_the_prefetch_does_not_fail_the_reader(model, start_cluster, start_mount, proxy):
-    cluster = start_cluster(CACHE)
+    cluster = start_cluster(THREE_BLOCKS)
     with open(start_mount(cluster) / "model", "rb") as file:
         with proxy.hold("GetObject", where=is_in_gap) as held:
             read_tensors(file, model, FIRST)
@@ -216,7 +245,7 @@ def test_a_restart_during_the_prefetch_does_not_fail_the_reader(model, start_clu
 @pytest.mark.parametrize("rule", ["read type", "path list", "size limit", "parallelism"])
 def test_rules_of_the_cache_prevent_the_prefetch(rule, model, start_cluster, start_mount, proxy, tmp_path):
     settings = {"size limit": {"goosefs.worker.read.cache.file.size.max": "1MB"}, "parallelism": ONE_CONNECTION}
-    cluster = start_cluster(CACHE | settings.get(rule, {}))
+    cluster = start_cluster(THREE_BLOCKS | settings.get(rule, {}))
     if rule == "path list":
         (tmp_path / "paths").write_text("/data/other\n")
         cluster.cli("ns", "cacheRestrict", "--apply", tmp_path / "paths")
@@ -227,19 +256,14 @@ def test_rules_of_the_cache_prevent_the_prefetch(rule, model, start_cluster, sta
 
 
 @pytest.mark.parametrize("how", ["read", "mapped"])
-def test_a_parquet_scan_fetches_only_around_its_column(how, bucket, start_cluster, start_mount):
-    chunk, groups, stored = 5 * MIB, 5, io.BytesIO()
-    data = content(groups * chunk)
-    column = pyarrow.Array.from_buffers(pyarrow.int64(), len(data) // 8, [None, pyarrow.py_buffer(data)])
-    table = pyarrow.table({f"c{number}": column for number in range(10)})
-    pyarrow.parquet.write_table(table, stored, chunk // 8, use_dictionary=False, compression="none")
-    bucket.put("table", stored.getvalue())
+def test_a_parquet_scan_fetches_only_around_its_column(how, column, start_cluster, start_mount):
     cluster = start_cluster(CACHE)
     mount = start_mount(cluster)
     scanned = json.loads(mount.sh('"$@"', sys.executable, "-c", SCAN_COLUMN, how))
-    assert scanned == [zlib.crc32(data[group * chunk : (group + 1) * chunk]) for group in (2, 0, 4, 1, 3)]
+    chunks = [column[group * COLUMN_CHUNK : (group + 1) * COLUMN_CHUNK] for group in (2, 0, 4, 1, 3)]
+    assert scanned == [zlib.crc32(chunk) for chunk in chunks]
     # The column has 25 of 250 MiB. Sequential prefetch adds up to 16 MiB after each chunk, depending on timing.
-    assert fetched_bytes(cluster, mount) <= groups * (chunk + 16 * MIB)
+    assert fetched_bytes(cluster, mount) <= ROW_GROUPS * (COLUMN_CHUNK + 16 * MIB)
 
 
 @pytest.mark.parametrize(
@@ -249,10 +273,10 @@ def test_a_parquet_scan_fetches_only_around_its_column(how, bucket, start_cluste
         pytest.param([(piece << 16, 1 << 16) for piece in range(768, 896)], 40, id="split"),
     ],
 )
-def test_sparse_reads_fetch_only_around_their_ranges(reads, mib_max, model, start_cluster, start_mount):
+def test_sparse_reads_fetch_only_around_their_ranges(reads, mib_max, large_model, start_cluster, start_mount):
     cluster = start_cluster(CACHE)
     mount = start_mount(cluster)
-    with open(mount / "model", "rb") as file:
+    with open(mount / "large", "rb") as file:
         for start, size in reads:
-            assert os.pread(file.fileno(), size, start) == model[start : start + size]
+            assert os.pread(file.fileno(), size, start) == large_model[start : start + size]
     assert fetched_bytes(cluster, mount) <= mib_max * MIB
