@@ -22,7 +22,8 @@ from stores.cluster import store_flags
 pytestmark = pytest.mark.shared_cluster
 
 PART = random.Random(1).randbytes(5 * MIB)
-SMALL_CACHE = {"goosefs.worker.tieredstore.level0.dirs.quota": "16MB"}
+# This holds one part, but not two.
+SMALL_CACHE = {"goosefs.worker.tieredstore.level0.dirs.quota": "8MB"}
 
 
 def used_bytes(cluster):
@@ -75,11 +76,11 @@ def test_staged_parts_must_fit_in_the_cache_but_need_no_second_copy_there(start_
     cluster = start_local(SMALL_CACHE)
     s3 = connect(cluster).client()
     s3.create_bucket(Bucket="local")
-    upload = Upload(s3, "k", "local").put(1, PART).put(2, PART)
+    upload = Upload(s3, "k", "local").put(1, PART).put(2, PART[:MIB])
     with fails("InsufficientStorage"):
-        upload.put(3, PART * 2)
+        upload.put(3, PART)
     upload.complete()
-    assert (cluster.store / "local/k").read_bytes() == PART * 2
+    assert (cluster.store / "local/k").read_bytes() == PART + PART[:MIB]
 
 
 def test_a_cache_only_policy_stages_the_parts(start_cluster, connect, bucket):
@@ -114,13 +115,13 @@ def test_an_upload_completes_after_a_change_of_the_write_policy(start_cluster, c
 
 def test_parts_reach_the_store_as_they_arrive_and_need_no_cache_space(start_cluster, connect, bucket, proxy):
     s3 = connect(start_cluster(SMALL_CACHE)).client()
-    upload = Upload(s3, "k", Tagging="a=b%20c%3D", ContentType="text/x").put(1, PART * 4).put(2, PART[::-1] * 2)
+    upload = Upload(s3, "k", Tagging="a=b%20c%3D", ContentType="text/x").put(1, PART * 2).put(2, PART[::-1])
     upload.put(3, b"")
-    assert [request.request_bytes for request in proxy.requests("UploadPart")] == [20 * MIB, 10 * MIB, 0]
+    assert [request.request_bytes for request in proxy.requests("UploadPart")] == [10 * MIB, 5 * MIB, 0]
     proxy.clear()
     upload.complete()
     assert sum(request.request_bytes for request in proxy.requests()) < 1000 and len(proxy.requests()) <= 5
-    assert read(s3, "k") == bucket.get("k") == PART * 4 + PART[::-1] * 2
+    assert read(s3, "k") == bucket.get("k") == PART * 2 + PART[::-1]
     assert bucket.client.get_object_tagging(Bucket=bucket.name, Key="k")["TagSet"] == [{"Key": "a", "Value": "b c="}]
     assert (bucket.head("k")["ContentType"], open_uploads(bucket)) == ("text/x", 0)
 
