@@ -28,6 +28,7 @@ PERMANENT_KEYS = [f"{directory}/keep" for directory in DIRECTORIES]
 CHANGES = ["write", "delete", "copy", "move", "append"]
 ACTIONS = [*CHANGES, "write", "status", "list", "list_bucket", "delete_outside"] + ["read", "put_outside"] * 4
 OUTDATED_READ_ATTEMPTS = 5
+EVICTING_QUOTA_MIB = 8
 
 
 class Workload:
@@ -171,9 +172,12 @@ def test_no_version_is_lost_and_no_read_is_too_old(lake, start_mount, seed):
 
 @pytest.mark.parametrize("seed", seeds(default=1))
 def test_a_cache_that_is_always_evicting_keeps_the_same_rules(start_cluster, bucket, connect, start_mount, seed):
-    cluster = start_cluster(SMALL_CACHE)
+    cluster = start_cluster(SMALL_CACHE | {"goosefs.worker.tieredstore.level0.dirs.quota": f"{EVICTING_QUOTA_MIB}MB"})
     lake = Lake(cluster, bucket, connect(cluster).client())
-    with Churn(cluster).running():
+    churn = Churn(cluster)
+    # Each file has 1 MiB, so a turn reads twice as much as fits.
+    churn.paths = churn.paths[: 2 * EVICTING_QUOTA_MIB]
+    with churn.running():
         Workload(lake, start_mount, seed).run(["default", "1s"], steps=50)
 
 
