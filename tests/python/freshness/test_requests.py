@@ -129,19 +129,21 @@ def test_requests_of_tar(start_cluster, bucket, proxy, start_mount, tmp_path, po
     assert len(proxy.requests()) <= per_file * files + 14, requests(proxy)
 
 
-PARTITIONS = [Listed(f"t/dt={day:03}/part-{part}") for day in range(900) for part in range(3)]
+# The keys need three pages, and the first two end inside a directory.
+DAYS = 700
+PARTITIONS = [Listed(f"t/dt={day:03}/part-{part}") for day in range(DAYS) for part in range(3)]
 WALKS = {
     "pyarrow": lambda arrow, **_: sum(
         it.is_file for it in arrow().get_file_info(pyarrow.fs.FileSelector("data/t", recursive=True))
     ),
     "gateway": lambda s3, **_: len(keys(s3, Prefix="t/")),
-    "ls": lambda cluster, **_: len(names(cluster, "/data/t", "-R")) - 900,
-    "forced ls": lambda cluster, **_: len(names(cluster, "/data/t", "-R", "-f")) - 900,
+    "ls": lambda cluster, **_: len(names(cluster, "/data/t", "-R")) - DAYS,
+    "forced ls": lambda cluster, **_: len(names(cluster, "/data/t", "-R", "-f")) - DAYS,
     "loadMetadata": lambda cluster, **_: (
-        cluster.cli("fs", "loadMetadata", "-R", "-F", "/data/t") and len(known(cluster, "/data/t")) - 900
+        cluster.cli("fs", "loadMetadata", "-R", "-F", "/data/t") and len(known(cluster, "/data/t")) - DAYS
     ),
     "load job": lambda cluster, **_: (
-        cluster.cli("fs", "distributedLoad", "--dryrun", "/data/t") and len(known(cluster, "/data/t")) - 900
+        cluster.cli("fs", "distributedLoad", "--dryrun", "/data/t") and len(known(cluster, "/data/t")) - DAYS
     ),
     "os.walk": lambda mount, **_: sum(len(files) for _, _, files in os.walk(mount() / "t")),
 }
