@@ -107,10 +107,10 @@ impl Generation {
         })
     }
 
-    /// Returns whether an earlier positioned read has left a lease on the block at `offset`.
-    pub(super) fn holds_lease_at(&self, offset: u64) -> bool {
+    /// Returns whether an earlier positioned read has leased the block at `offset`, and found it in memory.
+    pub(super) fn is_in_memory_at(&self, offset: u64) -> bool {
         let part = plan::block_ranges(&self.status.blocks, offset, self.status.length).next();
-        part.is_some_and(|part| self.leases.lock().iter().any(|lease| lease.covers(part.block)))
+        part.is_some_and(|part| self.leases.lock().iter().any(|lease| lease.reads_from_memory(part.block)))
     }
 
     /// Keeps a lease for the next positioned read, and releases the least recently used one at the limit.

@@ -93,10 +93,10 @@ impl Reader {
         self
     }
 
-    /// Returns whether the file was fully cached, and a positioned read at `offset` needs only a file on this host.
+    /// Returns whether the file was fully cached, and the block at `offset` seems to be in this host's page cache.
     #[doc(hidden)]
-    pub fn is_local_at(&self, offset: u64) -> bool {
-        self.current().holds_lease_at(offset) && !self.is_cold()
+    pub fn is_in_memory_at(&self, offset: u64) -> bool {
+        self.current().is_in_memory_at(offset) && !self.is_cold()
     }
 
     /// Returns the offset of the next sequential read.

@@ -13,7 +13,7 @@ use std::collections::HashMap;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -92,6 +92,8 @@ pub(crate) struct FdLease {
     reported_bytes: AtomicU64,
     /// See [`LeasedFile::unread_bytes`].
     unread_bytes: u64,
+    /// Whether a read has missed the page cache.
+    has_needed_disk: AtomicBool,
 }
 
 impl FdLease {
@@ -104,12 +106,13 @@ impl FdLease {
             unread_bytes: leased.unread_bytes,
             leased: Mutex::new(Some(Arc::new(leased))),
             usage: Mutex::default(),
+            has_needed_disk: AtomicBool::new(false),
         })
     }
 
-    /// Returns whether `block` can still be read with this lease.
-    pub(crate) fn covers(&self, block: BlockId) -> bool {
-        self.block == block && self.leased.lock().is_some()
+    /// Returns whether this lease still covers `block`, and all of its reads so far came from memory.
+    pub(crate) fn reads_from_memory(&self, block: BlockId) -> bool {
+        self.block == block && !self.has_needed_disk.load(Relaxed) && self.leased.lock().is_some()
     }
 
     /// Counts bytes that a caller received, and the reads that began with them.
@@ -390,6 +393,7 @@ impl ShortCircuitRead {
         // An error recurs in the blocking read below, which reports it.
         let _ = read_into(&leased.file, &mut buffer, bytes, start, flags);
         if buffer.len() < bytes {
+            self.lease.has_needed_disk.store(true, Relaxed);
             let leased = leased.clone();
             let read_rest = move || {
                 if bytes >= to_usize(READ_BYTES_MAX / 2) {

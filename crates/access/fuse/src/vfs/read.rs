@@ -144,14 +144,9 @@ impl Vfs {
                 }
             }
         };
-        // The kernel's own read-ahead already overlaps such requests with the program. A stream would only pass their
-        // data through another thread.
-        let is_read_ahead = !self.config.options.direct_io && range.end - range.start >= CHUNK_BYTES / 2;
-        let streamed = if is_read_ahead && reading.reader.is_local_at(range.start) {
-            Ok(None)
-        } else {
-            reading.read_ahead.read(&range, open).await
-        };
+        // A stream hides the wait for a network or a disk. For data in memory, it would only add a thread switch.
+        let is_in_memory = reading.reader.is_in_memory_at(range.start);
+        let streamed = if is_in_memory { Ok(None) } else { reading.read_ahead.read(&range, open).await };
         let reading = slot.insert(reading);
         if let Some(parts) = streamed.map_err(inode_errno)? {
             return Ok(parts);
