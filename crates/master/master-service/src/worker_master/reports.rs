@@ -9,19 +9,31 @@ use master_shared::unevictable::PinRules;
 use master_shared::workers::locations::Session as LocationSession;
 use master_shared::workers::pins::is_pinned;
 use master_shared::workers::registry::{Commands, Directory, HeartbeatAction};
-use meta::{Done, Family, Op, Record, RegisterWorker, WorkerRecord};
+use meta::{Done, Family, Op, Read, Record, RegisterWorker, StoreError, WorkerRecord};
 use proto::admin::DamagedFile;
 use proto::internal::{
     BlockReport, DamagedBlock, HeartbeatRequest, HeartbeatResponse, RegisterHead, RegisterRequest, RegisterResponse,
     register_request,
 };
 use tonic::{Request, Response, Streaming};
-use types::{BlockId, ContainerId, MountId, Quirks, SessionEpoch, WorkerId};
+use types::{BlockId, ContainerId, ErrorKind, MountId, Quirks, SessionEpoch, WorkerId};
 
 /// Maximum damaged blocks recorded for one worker.
 const DAMAGED_BLOCKS_MAX: usize = 10_000;
 /// Blocks of a registration that are recorded between two yields. They occupy a thread for about half a millisecond.
 const BLOCKS_PER_STEP: usize = 1_000;
+
+/// Like [`is_pinned`], but returns `None` for a file with damaged records, so that its blocks keep their state. An error
+/// would shut out the whole worker until the repair.
+fn pin_unless_damaged(read: &dyn Read, rules: &PinRules, container: ContainerId) -> Result<Option<bool>, StoreError> {
+    match is_pinned(read, &rules.pins, container) {
+        Err(error) if error.kind == ErrorKind::Corrupt => {
+            tracing::warn!(%container, %error, "a cached file has damaged records; run `goosefs fsadmin doctor metadata`");
+            Ok(None)
+        }
+        pinned => pinned,
+    }
+}
 
 impl WorkerService {
     pub(super) async fn register_worker(
@@ -231,7 +243,7 @@ impl WorkerService {
                     shared.streams.lock().record_report(container, shared.clock.monotonic());
                 }
                 if report.unpersisted || !rules.pins.inodes.is_empty() {
-                    match (shared.read_any(|read| is_pinned(read, &rules.pins, container))?, report.unpersisted) {
+                    match (shared.read_any(|read| pin_unless_damaged(read, &rules, container))?, report.unpersisted) {
                         (Some(true), false)
                             if !shared.read_any(|read| shared.admit_pinned(read, &rules, container))? => {}
                         (Some(true), false) if report.is_extra => self.jobs.hot_blocks.require_ordinary_copy(block),
