@@ -1,5 +1,6 @@
 """The round trips of a small rename or delete, and another program's writes between them."""
 
+import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -278,6 +279,20 @@ def test_a_delete_whose_caller_has_left_takes_no_other_version(cluster, bucket, 
         command.wait()
         bucket.put("source", b"theirs")
         # The master has noticed the closed connection by the time that it has served another command.
+        assert names(cluster, "/data") == ["source"]
+    # A rename waits until the delete has ended.
+    assert start_rename(cluster).wait() == 0
+    assert bucket.contents() == {"target": b"theirs"}
+
+
+def test_a_killed_rm_on_a_mount_keeps_a_later_object(cluster, bucket, proxy, mount, is_enforcing):
+    with proxy.hold("DeleteObjects" if is_enforcing else "HeadObject", "source", times=1) as held:
+        command = subprocess.Popen(["rm", mount / "source"])
+        held.wait()
+        command.kill()
+        command.wait()
+        bucket.put("source", b"theirs")
+        # The master has received the mount's request to stop by the time that it has served another command.
         assert names(cluster, "/data") == ["source"]
     # A rename waits until the delete has ended.
     assert start_rename(cluster).wait() == 0

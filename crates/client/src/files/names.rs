@@ -54,6 +54,12 @@ impl Files {
     ///
     /// Errors: `NotEmpty`, `MountRoot`, `ReadOnly`, and `NotOwner` in a sticky directory.
     pub async fn remove(&self, path: &GfsPath, options: Remove) -> Result<()> {
+        self.remove_unless(path, options, Box::pin(std::future::pending())).await
+    }
+
+    /// Like [`Files::remove`], but asks the leader to stop the delete once `stop` has completed. A request that the
+    /// store has received may still take effect.
+    pub async fn remove_unless(&self, path: &GfsPath, options: Remove, stop: BoxFuture<'_, ()>) -> Result<()> {
         let operation = self.operation_id(Request::Remove);
         let request = RemoveEntryRequest {
             operation: Some(operation_id::to_admin(operation)),
@@ -62,7 +68,7 @@ impl Files {
             goosefs_only: options.goosefs_only,
             unchecked: options.unchecked,
         };
-        let response = self.fs.call_while_progressing("remove", path.as_str(), request, |id| id == operation).await?;
+        let response = self.fs.call_unless("remove", path.as_str(), request, operation, stop).await?;
         FileError::check("remove", path.as_str(), response.failure)
     }
 
@@ -92,15 +98,7 @@ impl Files {
             replace: existing == Existing::Replace,
             persist: self.fs.config().persist_on_rename,
         };
-        let stopping = async {
-            stop.await;
-            Box::pin(self.fs.request_stop(&subject, operation)).await
-        };
-        let response = tokio::select! {
-            biased;
-            response = self.fs.call_while_progressing("rename", &subject, request, |id| id == operation) => response?,
-            never = stopping => match never {},
-        };
+        let response = self.fs.call_unless("rename", &subject, request, operation, stop).await?;
         FileError::check("rename", &subject, response.failure)
     }
 

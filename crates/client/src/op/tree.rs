@@ -1,6 +1,7 @@
 //! Follows renames and deletes, which last as long as the under store needs for them.
 
 use crate::{Error, FileSystem, Result};
+use futures::future::BoxFuture;
 use proto::Unary;
 use proto::admin::{Leftover, ListLeftoversRequest, ListTreeOperationsRequest, StopRenameRequest, TreeOperation};
 use proto::convert::operation_id;
@@ -22,12 +23,33 @@ impl FileSystem {
         Ok(self.shared.master.call("list", "leftover objects", ListLeftoversRequest {}).await?.leftovers)
     }
 
-    /// Asks the leader to stop a rename. Repeats that until it is dropped, because a new leader does not know of it.
-    pub(crate) async fn request_stop(&self, subject: &str, operation: OperationId) -> Infallible {
+    /// Sends a rename or delete, and waits for its outcome. Asks the leader to stop it once `stop` has completed.
+    pub(crate) async fn call_unless<M: Unary + Clone>(
+        &self,
+        verb: &'static str,
+        subject: &str,
+        request: M,
+        operation: OperationId,
+        stop: BoxFuture<'_, ()>,
+    ) -> Result<M::Answer> {
+        let calling = Box::pin(self.call_while_progressing(verb, subject, request, move |id| id == operation));
+        let stopping = async {
+            stop.await;
+            Box::pin(self.request_stop(subject, operation)).await
+        };
+        tokio::select! {
+            biased;
+            response = calling => response,
+            never = stopping => match never {},
+        }
+    }
+
+    /// Asks the leader to stop an operation. Repeats that until it is dropped, because a new leader does not know of it.
+    async fn request_stop(&self, subject: &str, operation: OperationId) -> Infallible {
         let request = StopRenameRequest { operation: Some(operation_id::to_admin(operation)) };
         loop {
-            if let Err(error) = self.shared.master.call("stop the rename of", subject, request).await {
-                tracing::debug!(%error, "cannot stop a rename");
+            if let Err(error) = self.shared.master.call("stop the change of", subject, request).await {
+                tracing::debug!(%error, "cannot stop a rename or delete");
             }
             tokio::time::sleep(STOP_INTERVAL).await;
         }

@@ -158,9 +158,11 @@ impl Vfs {
         // A dying caller gets its reply at once. An `open` after that must wait for the outcome, because the writes to
         // an unlinked file are dropped. If the caller has died already, such an `open` may have happened.
         self.moving.send_modify(|moving| moving.push(path.clone()));
+        // A delete that went on without its caller could remove an object that is written after `rm` has ended.
+        let caller_died = Box::pin(async { self.interrupts.abandonment(caller).cancelled_owned().await });
         let removed = match self.interrupts.is_abandoned(caller) {
             true => Err(Errno::EINTR),
-            false => files.remove(&path, Remove::default()).await.map_err(errno),
+            false => files.remove_unless(&path, Remove::default(), caller_died).await.map_err(errno),
         };
         parent.invalidate();
         // If the previous daemon has made the change, `entry` is a newer file of that name.
