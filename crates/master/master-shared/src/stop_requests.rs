@@ -1,7 +1,7 @@
-//! The renames that their callers have asked to stop.
+//! The renames and deletes that their callers have asked to stop.
 //!
-//! A request can arrive before its rename has opened an intent, so it names the operation id. The table is not
-//! replicated: a client repeats its request until the rename has ended.
+//! A request can arrive before its operation has opened an intent, so it names the id. The table is not
+//! replicated: a client repeats its request until the operation has ended.
 
 use parking_lot::Mutex;
 use types::{OperationId, RecentMap};
