@@ -4,16 +4,15 @@ RANDOM is this project's reading of Tencent's release notes, and `design/metasto
 the cache, so the ratio grows with the cache's size. Every rename has a new target, whose lookup enters the cache.
 """
 
-import contextlib
 import dataclasses
 import statistics
 from collections.abc import Iterator
 
 from bench import harness
-from bench.driver import Driver, cpu_seconds
+from bench.driver import cpu_seconds
+from bench.growth import connect, start_cluster
 from bench.harness import Figure, Run
 from bench.rounds import in_turn, spread
-from bench.split_cluster import SplitCluster
 
 POLICY = "LRU"
 BASELINE = "RANDOM"
@@ -42,10 +41,9 @@ class FullMaster:
             # Only the number of entries must limit the cache.
             "goosefs.master.metastore.cache.bytes": "2GB",
         }
-        cluster = run.start(SplitCluster(run.directory / policy, settings))
-        driver = Driver.start(f"gfs://{cluster.address}", run.directory, "--write-type=MUST_CACHE")
+        cluster = start_cluster(run, policy, settings)
         self._master = cluster.master
-        self._driver = run.cleanup.enter_context(contextlib.closing(driver))
+        self._driver = connect(run, cluster)
         self._files = run.scaled(DIRECTORY_FILES)
         self._directories: list[str] = []
         # Each segment of the cache fills by itself, so the first eviction does not show that all are full.
