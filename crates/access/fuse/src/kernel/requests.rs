@@ -2,6 +2,7 @@
 
 use crate::Config;
 use crate::process::{Caller, Status};
+use futures::future::BoxFuture;
 use parking_lot::{Condvar, Mutex};
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -99,8 +100,12 @@ impl Interrupts {
         self.0.lock().get(&caller.request).is_some_and(|waiting| waiting.abandonment.is_cancelled())
     }
 
-    /// Returns a token that is cancelled when [`Interrupts::is_abandoned`] becomes true.
-    pub fn abandonment(&self, caller: Caller) -> CancellationToken {
+    /// Completes when [`Interrupts::is_abandoned`] becomes true.
+    pub fn until_abandoned(&self, caller: Caller) -> BoxFuture<'_, ()> {
+        Box::pin(async move { self.abandonment(caller).cancelled_owned().await })
+    }
+
+    fn abandonment(&self, caller: Caller) -> CancellationToken {
         self.0.lock().entry(caller.request).or_default().abandonment.clone()
     }
 

@@ -159,7 +159,7 @@ impl Vfs {
         // an unlinked file are dropped. If the caller has died already, such an `open` may have happened.
         self.moving.send_modify(|moving| moving.push(path.clone()));
         // A delete that went on without its caller could remove an object that is written after `rm` has ended.
-        let caller_died = Box::pin(async { self.interrupts.abandonment(caller).cancelled_owned().await });
+        let caller_died = self.interrupts.until_abandoned(caller);
         let removed = match self.interrupts.is_abandoned(caller) {
             true => Err(Errno::EINTR),
             false => files.remove_unless(&path, Remove::default(), caller_died).await.map_err(errno),

@@ -68,7 +68,7 @@ impl Vfs {
         let unsettled = if source.status.folder { vec![from.clone(), to.clone()] } else { vec![from.clone()] };
         self.moving.send_modify(|moving| moving.extend_from_slice(&unsettled));
         // A person who has killed `mv` takes the rename for failed, and may remove its target.
-        let caller_died = Box::pin(async { self.interrupts.abandonment(caller).cancelled_owned().await });
+        let caller_died = self.interrupts.until_abandoned(caller);
         let renamed = files.rename_unless(&from, &to, existing, caller_died).await.map_err(errno);
         // If the previous daemon has made the change, `source` is a newer file of that name.
         let was_done = caller.is_resent && files.entry(&to).await.is_ok_and(|entry| entry.inode != source.inode);
