@@ -32,6 +32,7 @@ pub use master_shared::config::ui::{Doctor, DoctorFinding, ShownSetting, UiConfi
 pub use master_shared::config::{AuditLogConfig, GroupConfig, JournalStore, MasterConfig, Metastore, ZooKeeperMode};
 pub use master_shared::config::{ExpiryConfig, WalkConfig};
 pub use master_shared::error::Error;
+pub use master_shared::workers::locations;
 pub use master_ui::without_userinfo;
 pub use server::Master;
 pub use server::unfinished::UnfinishedChange;

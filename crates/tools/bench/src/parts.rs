@@ -4,6 +4,7 @@
 
 mod advisor;
 pub mod baseline;
+mod block_reports;
 mod cluster;
 mod cpu;
 mod failover;
@@ -34,6 +35,7 @@ pub struct Measure {
 #[derive(Clone, Copy, ValueEnum)]
 enum Row {
     Advisor,
+    BlockReports,
     Group,
     Killed,
     Overload,
@@ -65,6 +67,7 @@ async fn measure(row: Row, setup: &Setup) -> Result<Vec<Figure>> {
         Row::Silent => Box::pin(failover::measure_silences(setup)).await,
         Row::Stalled => Box::pin(failover::measure_stalls(setup)).await,
         Row::Advisor => Box::pin(advisor::measure(setup)).await,
+        Row::BlockReports => block_reports::measure(setup),
         Row::Group => Box::pin(wire::measure_group(setup)).await,
         Row::Overload => overload::measure(setup),
         Row::Rebuild => Box::pin(rebuild::measure(setup)).await,
@@ -82,7 +85,7 @@ pub struct Setup {
     /// An empty directory on the disk to be measured
     #[arg(long)]
     dir: PathBuf,
-    /// Files of the largest tree, or blocks for `takeover`
+    /// Files of the largest tree, blocks for `takeover`, or cache entries for `block-reports`
     #[arg(long)]
     files: u64,
     /// Number of times to inject a fault
