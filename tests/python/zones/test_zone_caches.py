@@ -178,7 +178,8 @@ def test_the_advice_names_the_zone_whose_cache_is_too_small_and_the_size_that_it
 
     resize(large, 256)
     large.run("fsadmin", "reloadWorker")
-    files = put_files(region, "set", 40, MIB // 2)
+    # The workers' ids are random, and so are their shares. Twice the quota holds 70% of these files on either worker.
+    files = put_files(region, "set", 64, MIB // 4)
     for _ in range(6):
         check(large, files)
         assert not is_cached()
