@@ -53,7 +53,7 @@ PARTS = {
     "savings": Part("Store traffic and cost for a skewed mix of reads, at four cache sizes; 2 minutes"),
     "full-cache": Part("Store bytes of epochs, hot sets and new data in a full cache"),
     "growth": Part("Cost per call at ten times the files, entries and clients, and scaling with workers; 5 minutes"),
-    "metacache": Part("Renames with a full metadata cache, under LRU and the baseline RANDOM; 4 minutes"),
+    "metacache": Part("Renames with a full metadata cache, under LRU and the baseline RANDOM; 2 minutes"),
     "block-reports": Part("A heartbeat's blocks, against lookups through the cache", rust_rows=["block-reports"]),
     "many-clients": Part("Idle connections, parallel downloads, and leader calls per file", needs=["python"]),
     "web": Part("File-browser pages by directory size; 2 minutes"),
