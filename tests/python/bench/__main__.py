@@ -23,7 +23,8 @@ def parse_options(arguments: list[str]) -> argparse.Namespace:
     add("--row", action="append", default=[], help="measure only this row, unless --only names rows (may be repeated)")
     harness.add_shared_options(parser)
     add("--network", choices=harness.NETWORKS, default=harness.selected_network(), help="the network to the store")
-    add("--files", type=harness.positive, help="size of `wire`, `group`, `rebuild`, `scale`, `takeover` and `block-reports`")
+    sized_parts = "`wire`, `group`, `rebuild`, `scale`, `takeover` and `block-reports`"
+    add("--files", type=harness.positive, help=f"size of {sized_parts}")
     add("--failovers", type=int, default=50, help="faults in each row of `failover` (default: 50); 0 skips them")
     add("--binary", type=Path, default=os.environ.get("GOOSEFS_BIN"), help="the goosefs binary to run")
     # Prints the programs that `./x` must prepare, and runs nothing.
