@@ -13,6 +13,7 @@ import botocore.auth
 import botocore.awsrequest
 import botocore.config
 import botocore.credentials
+import botocore.exceptions
 
 from conftest import free_ports
 from launcher import ServerProcess
@@ -55,6 +56,16 @@ def s3_client(endpoint):
     return session.client("s3", endpoint_url=endpoint, config=config)
 
 
+def resend_after_idle_close(attempts, caught_exception, **_):
+    """Returns the delay before a second attempt, or None for no attempt.
+
+    MinIO closes a connection after 30 idle seconds, and a request can cross that close on its way.
+    """
+    if attempts == 1 and isinstance(caught_exception, botocore.exceptions.ConnectionClosedError):
+        return 0
+    return None
+
+
 class Server:
     """An S3 server process. `kind` is "moto" or "minio"."""
 
@@ -65,6 +76,7 @@ class Server:
         (self.port,) = free_ports(1)
         self.endpoint = f"http://127.0.0.1:{self.port}"
         self.client = s3_client(self.endpoint)
+        self.client.meta.events.register("needs-retry.s3", resend_after_idle_close)
 
     def __enter__(self):
         environment = clean_environment() | self.environment
