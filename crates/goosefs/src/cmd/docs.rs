@@ -3,8 +3,11 @@
 use super::{Cli, CommandResult};
 use crate::settings;
 use anyhow::Context;
+use clap::builder::Resettable;
 use clap::{CommandFactory, Subcommand};
+use clap_mangen::roff::{Roff, roman};
 use std::fmt::Write;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -47,11 +50,36 @@ pub fn run(args: &Args) -> CommandResult {
 /// Writes the man pages of `command` and of each visible command below it.
 fn write_man_pages(command: &clap::Command, directory: &Path) -> std::io::Result<()> {
     let source = concat!("GooseFS ", env!("CARGO_PKG_VERSION"));
-    clap_mangen::Man::new(command.clone()).source(source).manual("GooseFS Manual").generate_to(directory)?;
+    // The generator's own synopsis omits the values of options, and it would reflow the examples and tables of the notes.
+    let usage = command.clone().render_usage().to_string();
+    let synopsis = usage.trim_start_matches("Usage: ").to_owned();
+    let without_notes = command.clone().override_usage(synopsis).after_help(Resettable::Reset);
+    let page = clap_mangen::Man::new(without_notes).source(source).manual("GooseFS Manual");
+    let mut file = File::create(directory.join(page.get_filename()))?;
+    page.render(&mut file)?;
+    if let Some(notes) = command.get_after_help() {
+        notes_section(&notes.to_string()).to_writer(&mut file)?;
+    }
     for sub in command.get_subcommands().filter(|sub| !sub.is_hide_set()) {
         write_man_pages(sub, directory)?;
     }
     Ok(())
+}
+
+/// Formats the text at the end of a command's help. Indented lines are examples or tables, which keep their layout.
+fn notes_section(notes: &str) -> Roff {
+    let mut section = Roff::new();
+    section.control("SH", ["NOTES"]);
+    for line in notes.lines() {
+        if line.is_empty() {
+            section.control("PP", []);
+        } else if line.starts_with(' ') {
+            section.control("nf", []).text([roman(line)]).control("fi", []);
+        } else {
+            section.text([roman(line)]);
+        }
+    }
+    section
 }
 
 /// Returns the full text of `docs/reference/cli.md`.

@@ -60,7 +60,7 @@ pub struct Args {
 
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Examples:\n  goosefs doctor\n  goosefs doctor /lake/sales/part-0\n  goosefs doctor ~/data             the cluster behind a mount\n  goosefs doctor s3://bucket/prefix  a store, before it is mounted\n\nExits with 1 if it finds a problem. `goosefs fsadmin doctor` runs single checks."
+    after_help = "Examples:\n  goosefs doctor\n  goosefs doctor /lake/sales/part-0\n  goosefs doctor ~/data             the cluster behind a mount\n  goosefs doctor s3://bucket/prefix  a store, before it is mounted\n\nExits with 1 if it finds a problem, and with 0 if it has only warnings, such as one lost worker. `goosefs fsadmin doctor` runs single checks."
 )]
 pub struct PathArgs {
     /// Also read this path, and check only its store from the workers. It may be a local path on a mount, or a store's URI
