@@ -21,15 +21,18 @@ UNUSED_FILES = {
     "lz4-sys": ["liblz4/contrib/*", "liblz4/examples/*", "liblz4/programs/*", "liblz4/tests/*"],
     "zstd-sys": ["zstd/COPYING"],
 }
-# RocksDB includes xxHash and PerconaFT, whose notices are only in the comments of their sources.
+# RocksDB's own copyright, and the notices of the xxHash and PerconaFT that it includes, are only in comments.
 COMMENTED_FILES = {
     "librocksdb-sys": [
+        "rocksdb/include/rocksdb/db.h",
         "rocksdb/util/xxhash.h",
         "rocksdb/util/xxph3.h",
         "rocksdb/utilities/transactions/lock/range/range_tree/lib/locktree/locktree.h",
     ],
 }
 NO_NOTICE_REQUIRED = {"0BSD", "CC0-1.0"}
+# A shorter file only refers to a licence, as a symbolic link does after it was published as a file.
+SHORTEST_LICENCE_CHARACTERS = 500
 RULE = "=" * 100
 INTRODUCTION = """\
 THIRD-PARTY NOTICES
@@ -74,15 +77,17 @@ def crate(package: dict[str, Any], licences: list[str], standard_texts: Path) ->
     name = "{name} {version}".format_map(package)
     source = Path(package["manifest_path"]).parent
     notices = notice_files(source, UNUSED_FILES.get(package["name"], []))
-    # Some crates are published without their own licence file.
-    if not any(NOTICE_NAME.match(file) for file in notices) and NO_NOTICE_REQUIRED.isdisjoint(licences):
+    # Some crates are published without the text of their licence.
+    own_texts = [text for file, text in notices.items() if NOTICE_NAME.match(file)]
+    has_licence_text = any(len(text) >= SHORTEST_LICENCE_CHARACTERS for text in own_texts)
+    if not has_licence_text and NO_NOTICE_REQUIRED.isdisjoint(licences):
         texts = [standard_texts / f"{licence}.txt" for licence in licences]
         standard = {f"standard text of {text.stem}": read(text) for text in texts if text.exists()}
         if not standard:
             sys.exit(f"{name} has no licence file, and {standard_texts} has no text for its licences {licences}")
         notices |= standard
     for file in COMMENTED_FILES.get(package["name"], []):
-        notices[file] = copyright_comment(source / file)
+        notices[file] = copyright_comments(source / file)
     origin = package["repository"] or f"the crate {package['name']}"
     if package["authors"]:
         origin += ", by " + ", ".join(package["authors"])
@@ -101,13 +106,13 @@ def notice_files(source: Path, unused: list[str]) -> dict[str, str]:
     return notices
 
 
-def copyright_comment(path: Path) -> str:
-    """Returns the first block comment of a C or C++ file that has a copyright notice."""
-    comments: list[str] = re.findall(r"/\*.*?\*/", read(path), re.DOTALL)
-    for comment in comments:
-        if "Copyright" in comment:
-            return comment
-    sys.exit(f"{path} has no copyright notice; update COMMENTED_FILES in {__file__}")
+def copyright_comments(path: Path) -> str:
+    """Returns the comments of a C or C++ file that have a copyright notice."""
+    comments: list[str] = re.findall(r"/\*.*?\*/|(?://[^\n]*\n)+", read(path), re.DOTALL)
+    notices = [comment.strip("\n") for comment in comments if "Copyright" in comment]
+    if not notices:
+        sys.exit(f"{path} has no copyright notice; update COMMENTED_FILES in {__file__}")
+    return "\n\n".join(notices)
 
 
 def runtimes(rust_documents: Path) -> list[Component]:

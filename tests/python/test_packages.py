@@ -180,15 +180,26 @@ def check_notices(notices, crate):
     linked = {" ".join(library) for library in re.findall(r"^(\S+) v(\S+)$", tree, re.MULTILINE)}
     listed = dict(re.findall(r"^(.+)\n    Licence: (.+)$", notices, re.MULTILINE))
     assert linked and linked <= listed.keys()
-    with_text = set(re.findall(r"^(\S+ \S+): ", notices, re.MULTILINE))
-    assert {listed[library] for library in linked - with_text} <= {"0BSD", "CC0-1.0"}
+    assert {listed[library] for library in linked - libraries_with_a_grant(notices)} <= {"0BSD", "CC0-1.0"}
     assert "The Rust Standard Library is dual-licensed" in notices
     assert "GCC RUNTIME LIBRARY EXCEPTION" in notices
     if crate == "goosefs":
         for library in ["The LevelDB Authors", "LZ4 Library", "For Zstandard software", "xxHash", "Daan Leijen"]:
             assert library in notices
+        assert "2011-present, Facebook" in notices
     else:
         assert "rocksdb" not in notices
+
+
+def libraries_with_a_grant(notices):
+    """Returns the libraries that have a text which grants rights. A file that only names a licence does not count."""
+    grant = re.compile(r"permission\s+(is|to)|redistribution\s+and\s+use|hereby\s+grants|may\s+use,\s+modify", re.I)
+    parts = notices.split("=" * 100 + "\n")[1:]
+    libraries = set()
+    for names, text in zip(parts[::2], parts[1::2], strict=True):
+        if grant.search(text):
+            libraries.update(re.findall(r"^(\S+ \S+): ", names, re.MULTILINE))
+    return libraries
 
 
 def test_every_command_has_a_man_page(packages):
@@ -209,6 +220,16 @@ def test_man_shows_an_installed_page(host, packages):
     page = host.run("man goosefs mount", "nobody")
     for text in ["Mount a bucket or a cluster", "--endpoint-url", "goosefs mount s3://"]:
         assert text in page
+
+
+@pytest.mark.skipif(not shutil.which("man"), reason="needs man")
+def test_a_man_page_keeps_the_layout_of_examples_and_tables(host, packages):
+    install_tarball(host, packages)
+    page = host.run("MANWIDTH=80 man goosefs-fuse-mount", "nobody")
+    lines = [line.strip() for line in page.splitlines()]
+    assert "goosefs fuse mount [OPTIONS] <MOUNTPOINT> [PATH]" in lines
+    assert "ro                        read-only" in lines
+    assert "goosefs fuse mount -o ro,allow_other /mnt/train gfs://m1:9200/data/train" in lines
 
 
 def test_pip_builds_the_python_package_from_git_without_rocksdb(repository, own_local, tmp_path, monkeypatch):
