@@ -11,6 +11,7 @@ theme:
   palette: {primary: blue grey}
   features: [content.code.copy, navigation.footer, navigation.tabs, search.highlight]
 extra_css: [wide.css]
+extra_javascript: [flags.js]
 
 plugins:
   - search:

@@ -19,6 +19,13 @@ LIST_MARKER = re.compile(r"(\d+\.|-) ")
 DISPLAYED_SUFFIXES = {".md", ".png", ".svg", ".txt"}
 # The theme's column is too narrow for the manual's tables and commands.
 WIDE_CSS = ".md-grid { max-width: 76rem; }"
+# The search excludes a word that starts with a dash, so it would find nothing for a flag such as `--cache-size`.
+FLAGS_JS = r"""
+document.querySelector(".md-search__input").addEventListener("input", ({ target }) => {
+  const words = target.value.replace(/(^|\s)-+(?=\w)/g, "$1");
+  if (words !== target.value) target.value = words;
+});
+"""
 
 # Each entry is a page's path, or maps a title to a path or to further entries.
 Navigation = list["str | dict[str, str | Navigation]"]
@@ -36,6 +43,7 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
             file.dest_uri = f"{path}.txt"
         files.append(file)
     files.append(File.generated(config, "wide.css", content=WIDE_CSS))
+    files.append(File.generated(config, "flags.js", content=FLAGS_JS))
     config.nav = navigation(root, [path for path in paths if path.endswith(".md")])
     return files
 

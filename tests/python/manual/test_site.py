@@ -72,6 +72,7 @@ def follow(site, name):
     [
         ("asynchronous checkpoints", "docs/use/training.html", "ASYNC_THROUGH"),
         ("goosefs.fuse.spool.quota", "docs/reference/settings.html", "goosefs.fuse.spool.quota"),
+        ("--cache-size", "docs/start/mount.html", "--cache-size"),
         ("mixed versions", "SEMANTICS.html", "TREE-9"),
     ],
 )
