@@ -2,6 +2,7 @@
 
 import configparser
 import ensurepip
+import itertools
 import os
 import pathlib
 import re
@@ -196,7 +197,7 @@ def libraries_with_a_grant(notices):
     grant = re.compile(r"permission\s+(is|to)|redistribution\s+and\s+use|hereby\s+grants|may\s+use,\s+modify", re.I)
     parts = notices.split("=" * 100 + "\n")[1:]
     libraries = set()
-    for names, text in zip(parts[::2], parts[1::2], strict=True):
+    for names, text in itertools.pairwise(parts):
         if grant.search(text):
             libraries.update(re.findall(r"^(\S+ \S+): ", names, re.MULTILINE))
     return libraries
