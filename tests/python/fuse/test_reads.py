@@ -28,6 +28,20 @@ def test_threads_read_a_cold_object(cluster, bucket, start_mount, options):
         assert all(read.result() == data for read in whole)
 
 
+@pytest.mark.parametrize(("options", "flags"), [("direct_io", 0), ("", os.O_DIRECT)])
+def test_a_direct_scan_of_a_cached_file_may_mix_large_and_small_reads(bucket, cluster, start_mount, options, flags):
+    data = content(24 * MIB + 123)
+    bucket.put("f", data)
+    cluster.cli("fs", "load", "/data/f")
+    sizes = random.Random(1)
+    buffer = memoryview(mmap.mmap(-1, 2 * MIB))
+    scanned = bytearray()
+    with open(os.open(start_mount(cluster, options=options) / "f", os.O_RDONLY | flags), "rb", buffering=0) as file:
+        while count := file.readinto(buffer[: sizes.choice([4096, MIB // 4, MIB // 2, MIB, 2 * MIB])]):
+            scanned += buffer[:count]
+    assert scanned == data
+
+
 def test_the_page_cache_is_kept_until_another_mount_closes_a_new_version(start_scratch):
     writer, reader = start_scratch(), start_scratch(LONG_TIMEOUTS)
     inodes = set()

@@ -16,7 +16,7 @@ use crate::Options;
 use crate::budget::REQUEST_BYTES;
 use crate::error::Result;
 use crate::process::Caller;
-use crate::vfs::Vfs;
+use crate::vfs::{ReadRequest, Vfs};
 use client::files::Lock;
 use fuser::{
     Errno, FileHandle, INodeNo, InitFlags, KernelConfig, OpenFlags, ReplyData, ReplyEmpty, ReplyOpen, Request,
@@ -33,7 +33,7 @@ use tokio::sync::Semaphore;
 /// Readahead and asynchronous requests that the kernel may have in flight.
 const BACKGROUND_REQUESTS: u16 = 256;
 /// A read of this size takes longer to copy than a thread takes to wake up.
-const LARGE_READ_BYTES: u32 = 128 << 10;
+const LARGE_READ_BYTES: u64 = 128 << 10;
 /// How long the receiving thread waits for a large read. It is enough for a cached chunk.
 const LARGE_READ_WAIT: Duration = Duration::from_millis(2);
 /// The bit that marks the id of a resent request.
@@ -79,11 +79,10 @@ impl Kernel {
         self.requests.wait_while_paused();
     }
 
-    fn serve_read(&self, request: &Request, handle: FileHandle, offset: u64, size: u32, reply: ReplyData) {
-        let task = self.task(request, "read", Effect::Read, reply, |vfs, caller| async move {
-            vfs.read(caller, handle, offset, size.into()).await
-        });
-        match (size >= LARGE_READ_BYTES).then(|| self.waiting_threads.try_acquire()) {
+    fn serve_read(&self, request: &Request, read: ReadRequest, reply: ReplyData) {
+        let operation = |vfs: Arc<Vfs>, caller| async move { vfs.read(caller, read).await };
+        let task = self.task(request, "read", Effect::Read, reply, operation);
+        match (read.size >= LARGE_READ_BYTES).then(|| self.waiting_threads.try_acquire()) {
             Some(Ok(_permit)) => deferred::run_here_for(LARGE_READ_WAIT, &self.runtime, task),
             Some(Err(_)) | None => deferred::run(&self.runtime, task),
         }

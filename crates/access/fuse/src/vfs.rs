@@ -35,7 +35,7 @@ pub(crate) use locks::Actor;
 pub(crate) use names::NewMode;
 pub(crate) use open::Opened;
 pub(crate) use passthrough::{Backing, Passthrough};
-pub(crate) use read::Reading;
+pub(crate) use read::{ReadRequest, Reading};
 pub(crate) use verify::Preread;
 pub(crate) use write::WriteKind;
 

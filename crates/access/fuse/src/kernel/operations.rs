@@ -5,7 +5,7 @@ use crate::budget::length_of;
 use crate::error::Result;
 use crate::metrics::INSPECT;
 use crate::statistics::{STATE_XATTR, STATISTICS_XATTR};
-use crate::vfs::{NewMode, SetAttributes, WriteKind};
+use crate::vfs::{NewMode, ReadRequest, SetAttributes, WriteKind};
 use client::files::{Existing, Lock, LockKind, XattrMode};
 use fuser::{
     AccessFlags, BsdFileFlags, Errno, FileHandle, FileType, Filesystem, INodeNo, IoctlFlags, KernelConfig, LockOwner,
@@ -200,11 +200,12 @@ impl Filesystem for Kernel {
         handle: FileHandle,
         offset: u64,
         size: u32,
-        _: OpenFlags,
+        flags: OpenFlags,
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        self.serve_read(request, handle, offset, size, reply);
+        let is_direct = self.vfs.config.options.direct_io || flags.0 & libc::O_DIRECT != 0;
+        self.serve_read(request, ReadRequest { handle, offset, size: size.into(), is_direct }, reply);
     }
 
     fn write(

@@ -19,6 +19,19 @@ use tokio::sync::RwLockReadGuard;
 const READ_AHEAD: StreamPolicy =
     StreamPolicy { chunk_bytes: CHUNK_BYTES, queued_chunks: 2, run_bytes: 4 << 20, first_run_bytes: 256 << 10 };
 
+/// From this size on, a direct read gains more from a stream than the stream's thread switch costs.
+const LARGE_DIRECT_READ_BYTES: u64 = CHUNK_BYTES / 2;
+
+/// A read as the kernel has requested it.
+#[derive(Clone, Copy)]
+pub(crate) struct ReadRequest {
+    pub handle: FileHandle,
+    pub offset: u64,
+    pub size: u64,
+    /// Whether the read bypasses the page cache, and with it the kernel's read-ahead.
+    pub is_direct: bool,
+}
+
 /// A handle's state for reading one generation.
 pub(crate) struct Reading {
     reader: Arc<Reader>,
@@ -27,13 +40,8 @@ pub(crate) struct Reading {
 
 impl Vfs {
     /// Returns the data in parts, with the reservation that covers it.
-    pub async fn read(
-        &self,
-        caller: Caller,
-        handle: FileHandle,
-        offset: u64,
-        size: u64,
-    ) -> Result<(Vec<Bytes>, Reservation)> {
+    pub async fn read(&self, caller: Caller, request: ReadRequest) -> Result<(Vec<Bytes>, Reservation)> {
+        let ReadRequest { handle, offset, size, is_direct } = request;
         let handle = self.handles.get(handle)?;
         self.note_use(&handle);
         self.check_integrity(&handle)?;
@@ -58,7 +66,7 @@ impl Vfs {
         if offset < committed_end {
             parts = tokio::select! {
                 biased;
-                read = self.read_committed(&handle, &entry, offset..committed_end) => {
+                read = self.read_committed(&handle, &entry, offset..committed_end, is_direct) => {
                     self.check_integrity(&handle).and(read)?
                 }
                 // A read of data that never returns would otherwise hold its memory for good.
@@ -125,7 +133,13 @@ impl Vfs {
     }
 
     /// Cancel-safe: the handle then starts a new stream.
-    async fn read_committed(&self, handle: &Handle, entry: &Entry, range: Range<u64>) -> Result<Vec<Bytes>> {
+    async fn read_committed(
+        &self,
+        handle: &Handle,
+        entry: &Entry,
+        range: Range<u64>,
+        is_direct: bool,
+    ) -> Result<Vec<Bytes>> {
         if let Some(data) = take_preread(handle, entry.status.file, &range) {
             return Ok(vec![data]);
         }
@@ -144,9 +158,11 @@ impl Vfs {
                 }
             }
         };
-        // A stream hides the wait for a network or a disk. For data in memory, it would only add a thread switch.
-        let is_in_memory = reading.reader.is_in_memory_at(range.start);
-        let streamed = if is_in_memory { Ok(None) } else { reading.read_ahead.read(&range, open).await };
+        // A stream hides the wait for a network or a disk. For data in memory, it usually only adds a thread switch.
+        // A direct reader has one request in flight, so only a stream verifies the next chunk while the kernel copies.
+        let is_large_and_direct = is_direct && range.end - range.start >= LARGE_DIRECT_READ_BYTES;
+        let uses_stream = is_large_and_direct || !reading.reader.is_in_memory_at(range.start);
+        let streamed = if uses_stream { reading.read_ahead.read(&range, open).await } else { Ok(None) };
         let reading = slot.insert(reading);
         if let Some(parts) = streamed.map_err(inode_errno)? {
             return Ok(parts);
