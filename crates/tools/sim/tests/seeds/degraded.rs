@@ -68,11 +68,31 @@ mod full_suite {
         }
     }
 
-    #[test]
-    fn calls_complete_with_a_healthy_majority_and_one_healthy_worker() {
-        for seed in 0..testkit::rounds(10) * 2 {
+    /// Runs every fourth seed. Runs with degraded workers are the slowest kind, so four tests share their seeds.
+    fn sweep_with_workers(first_seed: u64) {
+        for seed in (first_seed..testkit::rounds(10) * 2).step_by(4) {
             let plan = Plan { workers: 2, ..plan(seed) };
             assert_passes(plan, &plan.schedule());
         }
+    }
+
+    #[test]
+    fn calls_complete_with_a_healthy_majority_and_one_healthy_worker_from_seed_0() {
+        sweep_with_workers(0);
+    }
+
+    #[test]
+    fn calls_complete_with_a_healthy_majority_and_one_healthy_worker_from_seed_1() {
+        sweep_with_workers(1);
+    }
+
+    #[test]
+    fn calls_complete_with_a_healthy_majority_and_one_healthy_worker_from_seed_2() {
+        sweep_with_workers(2);
+    }
+
+    #[test]
+    fn calls_complete_with_a_healthy_majority_and_one_healthy_worker_from_seed_3() {
+        sweep_with_workers(3);
     }
 }
