@@ -206,17 +206,24 @@ def start_group(tmp_path):
         yield start
 
 
+def count_committed_saves(group, master):
+    """Counts the saves of the history. The journal's index would also count other entries."""
+    applied = group.metric(master, "Master_LastAppliedCommitJournalIndex")
+    journal = group.directory / f"master{master}/journal"
+    return group.run("readJournal", "--to", str(applied), str(journal)).count('"RecordUsage"')
+
+
 def test_the_history_survives_a_crash_of_the_leader_and_counts_nothing_twice(start_group):
-    group = start_group({SAVE_INTERVAL: "1s"})
+    # A busy machine must not move the leadership away from the master that has the unsaved counts.
+    group = start_group({SAVE_INTERVAL: "1s", "goosefs.master.embedded.journal.election.timeout": "5s"})
     (group.directory / "ufs/file").write_text("x" * 1000)
-    index = "Master_LastAppliedCommitJournalIndex"
     for reads in [1, 2]:
         group.run("fs", "cat", "/file")
         await_usage(group.run, lambda reads=reads: {"readBytes": reads * 1000, "storeReadBytes": 1000}, "/")
         leader = group.leader()
-        # Cache space accrues, so the leader saves at every interval. A later save has everything.
-        target = group.metric(leader, index) + 3
-        eventually(lambda leader=leader, target=target: group.metric(leader, index) >= target)
+        # Cache space accrues, so the leader saves at every interval. The next save may predate these counts.
+        target = count_committed_saves(group, leader) + 2
+        eventually(lambda leader=leader, target=target: count_committed_saves(group, leader) >= target)
         group.kill(leader)
         group.leader()
         assert usage(group.run, "/")["readBytes"] == reads * 1000
