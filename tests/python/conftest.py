@@ -225,11 +225,16 @@ class Group:
         settings = {"goosefs.worker.rpc.port": rpc, "goosefs.worker.web.port": web}
         self.spawn(name, self.command(["worker"], name, settings)).wait_for_http(web)
 
-    def start(self):
+    def form(self):
+        """Starts new masters, and waits for all of them. A majority elects a leader, but keeps the first feature level."""
         for n in self.MASTERS:
             self.format(n)
             self.start_master(n)
-        self.leader()
+        for n in self.MASTERS:
+            self.caught_up(n)
+
+    def start(self):
+        self.form()
         self.start_worker("worker", *self.worker_ports)
         return self
 
@@ -272,7 +277,7 @@ class Group:
 
     def caught_up(self, n):
         index = "Master_LastAppliedCommitJournalIndex"
-        target = self.metric(self.leader(), index)
+        target = eventually(lambda: self.metric(self.leader(), index), START_SECONDS, "the leader to respond")
         eventually(lambda: (self.metric(n, index) or -1) >= target, START_SECONDS, f"master {n} to catch up")
 
     def elect(self, n):

@@ -21,12 +21,6 @@ class ChangingGroup(Group):
     def address(self, n, name):
         return f"127.0.0.1:{self.ports[n][name]}"
 
-    def start_masters(self):
-        for n in self.MASTERS:
-            self.format(n)
-            self.start_master(n)
-        return self.leader()
-
     def start_worker_with(self, addresses):
         rpc, web = self.worker_ports
         settings = {
@@ -63,7 +57,7 @@ def start_group(tmp_path):
     def start(name="group"):
         group = ChangingGroup(tmp_path / name)
         stack.callback(group.stop)
-        group.start_masters()
+        group.form()
         return group
 
     with contextlib.ExitStack() as stack:
@@ -115,7 +109,7 @@ def test_a_worker_and_a_gateway_outlive_all_of_their_masters(start_group, tmp_pa
         other.ports = group.ports[:3]
         with contextlib.ExitStack() as stack:
             stack.callback(other.stop)
-            other.start_masters()
+            other.form()
             group.kill(group.leader())
             s3.put_object(Bucket="data", Key="last", Body=b"last")
             assert read(s3, "first") == b"first"

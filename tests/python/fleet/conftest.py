@@ -41,12 +41,6 @@ class Fleet(Group):
     def settings(self, home):
         return super().settings(home) | self.overrides
 
-    def start_masters(self):
-        for n in self.MASTERS:
-            self.format(n)
-            self.start_master(n)
-        self.leader()
-
     def host(self, n):
         return f"127.0.1.{n + 1}"
 
@@ -129,7 +123,7 @@ def start_fleet(tmp_path, bucket, proxy):
     def start(workers, settings=SHORT_LISTS, endpoint=proxy.endpoint, flags=()):
         fleet = Fleet(tmp_path / "fleet", settings)
         stack.callback(fleet.stop)
-        fleet.start_masters()
+        fleet.form()
         fleet.start_workers(*range(workers))
         fleet.run("ns", "create", "data", f"s3://{bucket.name}/", *store_flags(endpoint), *flags)
         return fleet

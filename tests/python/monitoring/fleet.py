@@ -69,10 +69,7 @@ class Fleet(Group):
 
     def start(self):
         self.mount_disks()
-        for n in self.MASTERS:
-            self.format(n)
-            self.start_master(n)
-        self.leader()
+        self.form()
         for n in self.WORKERS:
             self.start_worker(n)
         return self

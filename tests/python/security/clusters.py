@@ -149,10 +149,7 @@ class SecuredGroup(Secured, Group):
         return {key: value for key, value in super().settings(home).items() if key not in (KEY_FILE, *self._common)}
 
     def start(self) -> "SecuredGroup":
-        for n in self.MASTERS:
-            self.format(n)
-            self.start_master(n)
-        self.leader()
+        self.form()
         for name, ports in self.workers.items():
             self.start_worker(name, *ports)
         return self

@@ -52,7 +52,8 @@ impl Group {
 
     pub fn start_all(&mut self) {
         (0..MASTERS).for_each(|n| self.start_master(n));
-        self.leader();
+        // A majority elects a leader, but the feature level rises only when every master has responded.
+        (0..MASTERS).for_each(|n| self.wait_for_catch_up(n));
         (0..self.worker_count).for_each(|n| self.start_worker(n));
     }
 
