@@ -150,7 +150,14 @@ def test_a_cold_parquet_scan_makes_no_more_serial_requests_than_a_direct_one(gat
     assert operations(proxy) == ["GetObject"] * 3 + ["HeadObject"]
 
     cache = arrow(gateway.url, gateway.key_id, gateway.secret)
-    file = proxy.in_one_round_trip(["HeadObject"] * 2, lambda: cache.open_input_file("data/t/part"))
-    proxy.clear()
-    scan(file)
-    assert operations(proxy) == ["GetObject"] * 3
+
+    def cold_scan_only_fetches():
+        key = f"{random.getrandbits(64)}/part"
+        bucket.put(key, stored.getvalue())
+        file = proxy.in_one_round_trip(["HeadObject"] * 2, lambda: cache.open_input_file(f"data/{key}"))
+        proxy.clear()
+        scan(file)
+        return operations(proxy) == ["GetObject"] * 3
+
+    # The lookup of the open is reused for a second, and a busy machine may need more.
+    eventually(cold_scan_only_fetches)

@@ -48,10 +48,10 @@ def test_freed_files_are_prefetched_again(files, cluster, start_mount, proxy, op
     mount.sh("tar -cf - t | wc -c")
     free(cluster, files)
     proxy.clear()
-    with proxy.hold("GetObject", "t/b/*") as held:
-        tar = subprocess.Popen(["bash", "-c", "tar -cf - t | wc -c"], cwd=mount.path)
-        held.wait(11)
-    assert tar.wait(60) == 0
+    for path in sorted((mount / "t/a").iterdir())[:4]:
+        path.read_bytes()
+    eventually(lambda: "t/a/04" in fetched(proxy), what="the fetch of a file that nobody has opened")
+    mount.sh("tar -cf - t | wc -c")
     assert fetched(proxy) == list(files)
 
 

@@ -93,8 +93,10 @@ def test_a_team_recreates_its_emptied_prefix_with_the_shared_directory(teams):
         assert read(teams.bob, "risk/reports/f") == b"data"
 
 
-def test_restoring_a_directorys_rights_costs_no_store_request(cluster, s3, proxy):
-    requests = {}
+def test_restoring_a_directorys_rights_costs_no_store_request(start_cluster, connect, proxy):
+    # By default, a missing name is rechecked after a second, so a pause would add a lookup.
+    cluster = start_cluster(flags=["--freshness", "1h"])
+    s3 = connect(cluster).client()
     for mode in ["755", "700"]:
         cluster.cli("fs", "mkdir", f"/data/{mode}")
         cluster.cli("fs", "chmod", mode, f"/data/{mode}")
@@ -102,8 +104,7 @@ def test_restoring_a_directorys_rights_costs_no_store_request(cluster, s3, proxy
         empty(s3, f"{mode}/")
         proxy.clear()
         put(s3, f"{mode}/f")
-        requests[mode] = len(proxy.requests())
-    assert requests["700"] <= requests["755"] <= 3, requests
+        assert [request.operation for request in proxy.requests()] == ["PutObject"], mode
 
 
 def test_a_private_directory_of_a_local_store_outlives_its_marker(cluster, s3, connect):
