@@ -65,6 +65,11 @@ impl Local {
         self.0.workers[0].rpc_addr()
     }
 
+    /// Returns the current value of `goosefs_worker_NAME`.
+    pub fn worker_metric(&self, name: &str) -> Option<i64> {
+        self.0.workers[0].metric(&format!("goosefs_worker_{name}"))
+    }
+
     /// Returns the directory of the root store.
     pub fn store(&self) -> PathBuf {
         self.0.dir.join("state/ufs")

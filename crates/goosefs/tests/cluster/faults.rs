@@ -22,7 +22,7 @@ const LARGE_BYTES: usize = 9 << 20;
 
 struct Fixture {
     bucket: Bucket,
-    _local: Local,
+    local: Local,
     fs: FileSystem,
     _dir: tempfile::TempDir,
 }
@@ -39,7 +39,7 @@ fn with_settings<F: Future<Output = ()>>(settings: &[&str], test: impl FnOnce(Fi
     let local = Local::start_with(&dir.path().join("goosefs"), settings);
     let fs = runtime.block_on(local.client());
     runtime.block_on(fs.create_namespace(bucket.namespace("ns"))).expect("the namespace is created");
-    runtime.block_on(test(Fixture { bucket, _local: local, fs, _dir: dir }));
+    runtime.block_on(test(Fixture { bucket, local, fs, _dir: dir }));
 }
 
 /// Limits `rule` to the requests for one object.
@@ -91,6 +91,13 @@ impl Fixture {
         }));
         let (whole, positioned) = futures::future::join(whole, positioned).await;
         positioned.into_iter().fold(whole, Result::and)
+    }
+
+    /// Checks that the file is readable after a fault has ended.
+    async fn assert_recovers(&self, key: &str, seed: u64) {
+        // A read could join a prefetch that is making its last attempt under the fault, and would share its error.
+        eventually_async(TIMEOUT, || async { self.local.worker_metric("active_fetches") == Some(0) }).await;
+        self.read(key, seed).await.unwrap_or_else(|error| panic!("{key} does not recover: {error}"));
     }
 
     fn object(&self, key: &str) -> Option<Vec<u8>> {
@@ -189,7 +196,7 @@ fn persistent_store_faults_fail_reads_clearly_until_the_store_recovers() {
             assert!(kinds.contains(&error.kind()), "{key}: {:?}: {error}", error.kind());
             assert!(error.to_string().contains(key), "the error does not name the file: {error}");
             fixture.bucket.proxy.remove(rule_id);
-            fixture.read(key, seed).await.unwrap_or_else(|error| panic!("{key} does not recover: {error}"));
+            fixture.assert_recovers(key, seed).await;
         }))
         .await;
         join_all(partial_faults.iter().zip(100..).map(|((key, fault), seed)| async move {
@@ -198,7 +205,7 @@ fn persistent_store_faults_fail_reads_clearly_until_the_store_recovers() {
             // The read may fail, but it verifies any bytes that it returns.
             drop(fixture.read(key, seed).await);
             fixture.bucket.proxy.remove(rule_id);
-            fixture.read(key, seed).await.unwrap_or_else(|error| panic!("{key} does not recover: {error}"));
+            fixture.assert_recovers(key, seed).await;
         }))
         .await;
         fixture.write_uncached("unreachable", 200).await;
@@ -207,7 +214,7 @@ fn persistent_store_faults_fail_reads_clearly_until_the_store_recovers() {
         let error = fixture.read("unreachable", 200).await.expect_err("the store refuses connections");
         assert_eq!(error.kind(), unreachable, "{error}");
         fixture.bucket.proxy.accept().expect("the proxy listens on its port again");
-        fixture.read("unreachable", 200).await.expect("the store accepts connections again");
+        fixture.assert_recovers("unreachable", 200).await;
     });
 }
 
