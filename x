@@ -15,6 +15,7 @@ usage: ./x COMMAND [ARGUMENT...]
   prepare  install or build one prerequisite of the tests, and print its path; `./x prepare` lists them
   nightly  run the full suite with many random rounds, the simulator and the fuzzers (takes hours)
   bench    run the benchmarks; `./x bench --help` lists them
+           `--quick --against COMMIT` compares your change with that commit in a dozen short rows
   jar      build the Hadoop client, and print the path of its JAR
   wheel    build the Python package, and print the path of its wheel
   package  build a tarball, a .deb, the wheels and the Helm chart's archive, and print their paths
@@ -30,7 +31,8 @@ usage: ./x COMMAND [ARGUMENT...]
 
 Build output goes to ${XDG_CACHE_HOME:-~/.cache}/goosefs-build. Set CARGO_TARGET_DIR to move cargo's part of it.
 Set GOOSEFS_BIN to make demo, bench, package and image use an existing goosefs binary.
-Set BUILD_PROFILE to choose their cargo profile. The default is dev for demo, and dist for the others, jar and wheel.
+Set BUILD_PROFILE to choose their cargo profile, and that of jar and wheel. The default is dev for demo, tune for
+`bench --quick`, and dist otherwise.
 Set GOOSEFS_JNI_LIB to make them and jar use an existing libgoosefs_hadoop.so.
 Set GOOSEFS_WHEEL to make package and image use an existing wheel, and GOOSEFS_PYTHON_LIB to give bench a libgoosefs_io.so.
 END
@@ -54,8 +56,8 @@ has_libclang() {
   return 1
 }
 
-# Prints the missing Debian packages for $1: build, chromium, fio, fuse, image, java, notices, package, s3fs, shellcheck,
-# test or wheel.
+# Prints the missing Debian packages for $1: build, chromium, fio, fuse, image, java, notices, package, perf, s3fs,
+# shellcheck, test or wheel.
 missing_packages() {
   command -v g++ >/dev/null || echo g++
   command -v make >/dev/null || echo make
@@ -91,6 +93,7 @@ missing_packages() {
     command -v setfacl >/dev/null || echo acl
   fi
   [ "$1" != chromium ] || command -v chromium >/dev/null || echo chromium fonts-dejavu-core
+  [ "$1" != perf ] || command -v perf >/dev/null || echo linux-perf
   case $1 in fio | s3fs | shellcheck) command -v "$1" >/dev/null || echo "$1" ;; esac
 }
 
@@ -178,9 +181,9 @@ portable_compiler() (
   printf '%s\n' "$prefix/bin/$(uname -m)-conda-linux-gnu-"
 )
 
-# Makes cargo use that compiler for the profile $profile, unless the tests share the profile.
+# Makes cargo use that compiler for the profile $profile, unless the programs of that profile stay on this machine.
 prefer_portable_compiler() {
-  [ "$profile" != dev ] || return 0
+  case $profile in dev | tune) return 0 ;; esac
   if compiler=$(portable_compiler); then
     export CC="${compiler}gcc" CXX="${compiler}g++"
     export "CARGO_TARGET_$(uname -m | LC_ALL=C tr '[:lower:]' '[:upper:]')_UNKNOWN_LINUX_GNU_LINKER=$CC"
@@ -420,6 +423,14 @@ build_site() {
 # the flag only enables the features of their dev-dependencies.
 test_features="-p goosefs -p bench --examples"
 
+# Lets `perf` follow the call stacks of the profile `tune`. A cargo profile cannot hold compiler flags.
+keep_frame_pointers() {
+  case ${RUSTFLAGS:-} in
+    *force-frame-pointers*) ;;
+    *) export RUSTFLAGS="${RUSTFLAGS:+$RUSTFLAGS }-Cforce-frame-pointers=yes" ;;
+  esac
+}
+
 # Builds the listed programs with the cargo profile $profile: goosefs, hadoop or python (their libraries), demo, bench or xtask.
 # Exports GOOSEFS_BIN, GOOSEFS_JNI_LIB and GOOSEFS_PYTHON_LIB, and does not build a program that its variable already names.
 build_programs() {
@@ -427,7 +438,8 @@ build_programs() {
   [ "$profile" != dev ] || output=$CARGO_TARGET_DIR/debug
   # Selecting the same packages enables the same features, so bench, package and jar share one build and one binary.
   packages="-p goosefs -p hadoop -p bench" rocksdb=static targets='' libraries=''
-  [ "$command" != demo ] || rocksdb=any
+  if [ "$command" = demo ] || [ "$profile" = tune ]; then rocksdb=any; fi
+  [ "$profile" != tune ] || keep_frame_pointers
   case $* in "goosefs demo" | demo) packages="-p goosefs" ;; esac
   [ "$command $profile" != "demo dev" ] || packages="$packages $test_features"
   for program; do
@@ -530,7 +542,10 @@ case $command in
     exec "$output/demo" "$@"
     ;;
   bench)
-    profile=${BUILD_PROFILE:-dist}
+    case " $* " in
+      *" --quick "*) profile=${BUILD_PROFILE:-tune} ;;
+      *) profile=${BUILD_PROFILE:-dist} ;;
+    esac
     prepare_machine test
     prepare_python
     case " $* " in *" --help "* | *" -h "*) exec_bench --help ;; esac
@@ -539,12 +554,13 @@ case $command in
     prepare_minio
     export_tool rclone
     (install_packages fuse && install_packages fio) || :
-    # The part `scale` builds an example of the master, even if GOOSEFS_BIN is set.
-    prepare_rocksdb static
+    # The part `scale` builds an example of the master, and --against builds a commit, even if GOOSEFS_BIN is set.
+    if [ "$profile" = tune ]; then prepare_rocksdb any; else prepare_rocksdb static; fi
     for need in $needs; do
       case $need in
         dlio) prepare_dlio ;;
         peers) prepare_peers ;;
+        perf) install_packages perf ;;
         python) build_programs python ;;
         s3fs) ./x prepare s3fs >/dev/null || : ;;
         kubernetes)
@@ -641,6 +657,7 @@ case $command in
   cargo)
     prepare_machine build
     prepare_rocksdb any
+    case " $* " in *" --profile"[\ =]"tune "*) keep_frame_pointers ;; esac
     exec cargo "$@"
     ;;
   clean)
