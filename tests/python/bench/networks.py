@@ -1,4 +1,4 @@
-"""`goosefs mount` of a bucket on each named network, against the link's time, s3fs or the previous release.
+"""`goosefs mount` of a bucket on several networks, against the link's time, s3fs, boto3 or the previous release.
 
 Each measurement has a new mount at default settings, with an empty cache and its own proxy. The systems take turns to
 go first. Times and requests are medians, and connections are the most that carried a request at once in any round.
@@ -20,7 +20,7 @@ from pathlib import Path
 from bench import harness
 from bench.bucket_mounts import System, mount_goosefs, mount_s3fs
 from bench.driver import MIB
-from bench.harness import Figure, Run, Traffic, timed
+from bench.harness import Figure, RemoteStore, Run, Traffic, timed
 from bench.mount_work import (
     SMALL_FILE_BYTES,
     epoch,
@@ -31,10 +31,17 @@ from bench.mount_work import (
     verify_and_delete,
 )
 from bench.rounds import in_turn
+from fuse.account import Account
 from launcher import eventually
+from stores.proxy import Proxy
+from stores.s3 import s3_client
 
 OLD_BINARY = "GOOSEFS_OLD_BIN"
 OFFICE_BYTES_PER_S = 10_000_000 / 8
+OFFICE_LATENCY_SECONDS = 0.06
+DISTANT_BYTES_PER_S = 100_000_000 // 8
+DISTANT_LATENCY_SECONDS = 0.2
+LATE_SECONDS = 3
 THROTTLED_REQUESTS_PER_S = 200
 LISTED_FILES = 20
 # The shares of an upload after which a directory is listed.
@@ -52,6 +59,10 @@ class Sample:
 
 # Measures work in a mount point, and verifies its result.
 Work = Callable[[Run, Path], Sample]
+# Measures work at an endpoint, and verifies its result.
+EndpointWork = Callable[[Run, str], Sample]
+# Starts the proxies between a client and the run's bucket, and returns the client's endpoint.
+Route = Callable[[Run], str]
 
 
 @dataclasses.dataclass
@@ -99,8 +110,7 @@ def measure(run: Run, work: Callable[[], object]) -> Sample:
     return Sample(seconds, run.remote.take_traffic())
 
 
-def cold_read(run: Run, mebibytes: int) -> Work:
-    source = local_file(run, mebibytes)
+def cold_read(run: Run, source: Path) -> Work:
     run.bucket.client.upload_file(str(source), run.bucket.name, "large")
 
     def work(branch: Run, mount_point: Path) -> Sample:
@@ -111,9 +121,7 @@ def cold_read(run: Run, mebibytes: int) -> Work:
     return work
 
 
-def write(run: Run, mebibytes: int) -> Work:
-    source = local_file(run, mebibytes)
-
+def write(run: Run, source: Path) -> Work:
     def work(branch: Run, mount_point: Path) -> Sample:
         sample = measure(branch, lambda: execute("cp", source, mount_point / "copy"))
         verify_and_delete(run, "copy", source)
@@ -191,19 +199,19 @@ def against_s3fs(run: Run, what: str, work: Work, ratio_max: float) -> Iterator[
 def wide_read(run: Run) -> Iterator[Figure]:
     run.network = "wide"
     mebibytes = run.scaled(2048)
-    return against_s3fs(run, f"cold cat of {mebibytes} MiB", cold_read(run, mebibytes), 0.18)
+    return against_s3fs(run, f"cold cat of {mebibytes} MiB", cold_read(run, local_file(run, mebibytes)), 0.18)
 
 
 def wide_write(run: Run) -> Iterator[Figure]:
     run.network = "wide"
     mebibytes = run.scaled(1024)
-    return against_s3fs(run, f"cp of {mebibytes} MiB", write(run, mebibytes), 0.17)
+    return against_s3fs(run, f"cp of {mebibytes} MiB", write(run, local_file(run, mebibytes)), 0.17)
 
 
 def tail_read(run: Run) -> Iterator[Figure]:
     run.network = "tail"
     mebibytes = run.scaled(1024)
-    return against_s3fs(run, f"cold cat of {mebibytes} MiB", cold_read(run, mebibytes), 0.45)
+    return against_s3fs(run, f"cold cat of {mebibytes} MiB", cold_read(run, local_file(run, mebibytes)), 0.45)
 
 
 def throttled(run: Run) -> Iterator[Figure]:
@@ -274,12 +282,12 @@ def against_previous_release(run: Run, what: str, work: Work) -> Iterator[Figure
 
 def standard_read(run: Run) -> Iterator[Figure]:
     mebibytes = run.scaled(192)
-    return against_previous_release(run, f"cold cat of {mebibytes} MiB", cold_read(run, mebibytes))
+    return against_previous_release(run, f"cold cat of {mebibytes} MiB", cold_read(run, local_file(run, mebibytes)))
 
 
 def standard_write(run: Run) -> Iterator[Figure]:
     mebibytes = run.scaled(192)
-    return against_previous_release(run, f"cp of {mebibytes} MiB", write(run, mebibytes))
+    return against_previous_release(run, f"cp of {mebibytes} MiB", write(run, local_file(run, mebibytes)))
 
 
 def standard_epoch(run: Run) -> Iterator[Figure]:
@@ -295,6 +303,100 @@ def standard_epoch(run: Run) -> Iterator[Figure]:
     return against_previous_release(run, f"cold epoch of {len(keys)} files", work)
 
 
+def distant_route(run: Run) -> str:
+    remote = RemoteStore(run.bucket.server.port, "office", link_bytes_per_s=DISTANT_BYTES_PER_S)
+    run.remote = run.cleanup.enter_context(contextlib.closing(remote))
+    remote.delay(DISTANT_LATENCY_SECONDS - OFFICE_LATENCY_SECONDS)
+    return remote.endpoint
+
+
+def late_route(run: Run) -> str:
+    """Delays only the GETs of the object. A late lookup would add the same time to both systems."""
+    run.network = "standard"
+    run.remote.delay(LATE_SECONDS, method="GET", target="/large")
+    return run.remote.endpoint
+
+
+def buffering_route(run: Run) -> str:
+    """The proxy takes a whole request body at once and then forwards it over the slow link, as nginx does."""
+    run.network = "office"
+    return str(run.cleanup.enter_context(Proxy(run.remote.port)).endpoint)
+
+
+def against_boto3(
+    run: Run, what: str, route: Route, work: Work, baselines: Mapping[str, EndpointWork], ratio_max: float
+) -> Iterator[Figure]:
+    """Compares `work` with the fastest of `baselines`, which are the ways to do it with boto3."""
+
+    def mount_work(branch: Run, endpoint: str) -> Sample:
+        account = branch.cleanup.enter_context(contextlib.closing(Account(branch.directory / "home", endpoint)))
+        return work(branch, account.mount(f"s3://{run.bucket.name}").path)
+
+    systems: dict[str, EndpointWork] = {"goosefs": mount_work, **baselines}
+    results = {name: Samples() for name in systems}
+    for number in range(run.rounds):
+        for name in in_turn(systems, number):
+            with contextlib.ExitStack() as cleanup:
+                branch = run.branch(cleanup)
+                os.sync()
+                results[name].rounds.append(systems[name](branch, route(branch)))
+    for name, samples in results.items():
+        yield Figure(f"{what}, {name}", str(samples))
+    ratio = results["goosefs"].seconds / min(results[name].seconds for name in baselines)
+    yield Figure(what, f"{ratio:.3f}× the time of boto3", f"≤ {ratio_max}×", ratio <= ratio_max)
+
+
+def read_against_boto3(run: Run, network: str, route: Route, ratio_max: float) -> Iterator[Figure]:
+    mebibytes = run.scaled(40)
+    source = local_file(run, mebibytes)
+    work = cold_read(run, source)
+
+    def download(branch: Run, endpoint: str) -> Sample:
+        client = s3_client(endpoint)
+        copy = branch.directory / "copy"
+        sample = measure(branch, lambda: client.download_file(run.bucket.name, "large", str(copy)))
+        execute("cmp", source, copy)
+        return sample
+
+    def get(branch: Run, endpoint: str) -> Sample:
+        client = s3_client(endpoint)
+        bodies: list[bytes] = []
+
+        def read() -> None:
+            bodies.append(client.get_object(Bucket=run.bucket.name, Key="large")["Body"].read())
+
+        sample = measure(branch, read)
+        assert bodies == [source.read_bytes()], "boto3 has read other bytes"
+        return sample
+
+    # `download_file` uses several connections, but needs a round trip to learn the object's length.
+    baselines = {"boto3's download_file": download, "boto3's get_object": get}
+    return against_boto3(run, f"{network}: cold cat of {mebibytes} MiB", route, work, baselines, ratio_max)
+
+
+def distant_read(run: Run) -> Iterator[Figure]:
+    return read_against_boto3(run, "200 ms and 100 Mbit/s", distant_route, 1.3)
+
+
+def late_read(run: Run) -> Iterator[Figure]:
+    return read_against_boto3(run, f"first byte after {LATE_SECONDS} s", late_route, 2)
+
+
+def buffered_write(run: Run) -> Iterator[Figure]:
+    mebibytes = run.scaled(64)
+    source = local_file(run, mebibytes)
+    work = write(run, source)
+
+    def upload(branch: Run, endpoint: str) -> Sample:
+        client = s3_client(endpoint)
+        sample = measure(branch, lambda: client.upload_file(str(source), run.bucket.name, "copy"))
+        verify_and_delete(run, "copy", source)
+        return sample
+
+    what = f"office behind a buffering proxy: cp of {mebibytes} MiB"
+    return against_boto3(run, what, buffering_route, work, {"boto3's upload_file": upload}, 1.1)
+
+
 if __name__ == "__main__":
     harness.main(
         {
@@ -307,5 +409,8 @@ if __name__ == "__main__":
             "standard-read": standard_read,
             "standard-write": standard_write,
             "standard-epoch": standard_epoch,
+            "distant-read": distant_read,
+            "late-read": late_read,
+            "buffered-write": buffered_write,
         }
     )
