@@ -86,9 +86,21 @@ fn an_s3_client_reaches_a_cos_bucket_at_its_providers_endpoint() {
 }
 
 #[test]
+fn a_job_at_a_load_balancer_of_amazon_does_not_get_the_bytes_of_amazon_s3() {
+    let map = map_of(&[namespace("/lake", "s3://lake", Some("https://s3.amazonaws.com"))], &[]);
+    assert_eq!(store_of(&map, "s3://lake/f", Some("s3.eu-west-1.amazonaws.com")), Some(StoreMatch::Same));
+    let balancer = Some("https://s3-front-123.us-east-1.elb.amazonaws.com");
+    assert_eq!(store_of(&map, "s3://lake/f", balancer), Some(StoreMatch::Different));
+}
+
+#[test]
 fn only_spellings_of_one_endpoint_are_equal() {
     let groups: [&[&str]; 9] = [
-        &["s3.amazonaws.com", "https://s3.dualstack.eu-west-1.amazonaws.com/", "bucket.vpce-1.s3.x.vpce.amazonaws.com"],
+        &[
+            "s3.amazonaws.com",
+            "https://s3.dualstack.eu-west-1.amazonaws.com/",
+            "bucket.vpce-1.s3.us-east-1.vpce.amazonaws.com",
+        ],
         &["s3.cn-north-1.amazonaws.com.cn"],
         &["ec2-1.compute.amazonaws.com"],
         &["cos.ap-beijing.myqcloud.com", "cos-internal.ap-beijing.tencentcos.cn"],

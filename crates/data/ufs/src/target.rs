@@ -60,7 +60,8 @@ impl StoreTarget {
         let mut properties = self.properties.clone();
         properties.insert(given.name(Setting::Region).to_owned(), region.to_owned());
         let moved = StoreTarget::existing(&self.uri, &properties, &self.secrets)?;
-        let is_at_amazon = self.endpoint.as_ref().is_some_and(|endpoint| endpoint.contains(".amazonaws.com"));
+        let is_at_amazon =
+            self.endpoint.as_ref().is_some_and(|url| types::Endpoint::parse(url).service() == Some("s3"));
         Ok(if is_at_amazon && moved.endpoint == self.endpoint { self.clone() } else { moved })
     }
 

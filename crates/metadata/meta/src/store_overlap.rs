@@ -29,7 +29,7 @@ impl Step<'_, '_> {
 
 /// A mount that has recorded no endpoint may be at any.
 fn differ_in_endpoint(one: &Mount, other: &Mount) -> bool {
-    let endpoint = |mount: &Mount| Endpoint::recorded(|key| mount.properties.get(key));
+    let endpoint = |mount: &Mount| Endpoint::recorded_loosely(|key| mount.properties.get(key));
     endpoint(one).zip(endpoint(other)).is_some_and(|(one, other)| one != other)
 }
 

@@ -1,15 +1,12 @@
 //! Derives the address of a new S3 mount from the host's AWS settings, by the rules of boto3.
 
 use super::credential::{AwsConfig, amazon_endpoint, with_aws_profile};
-use super::provider::is_amazon_s3;
 use super::s3::{AMAZON_ENDPOINT, REGION_DEFAULT, endpoint_url, host_of, is_local, normalized_url};
 use super::sign::Region;
 use crate::error::UfsError;
 use crate::property::{Properties, Setting};
 use reqsign_core::{Context, OsEnv};
-
-/// The domains of services that refuse a bucket in the path.
-const VIRTUAL_HOST_DOMAINS: [&str; 3] = [".myqcloud.com", ".tencentcos.cn", ".aliyuncs.com"];
+use types::Endpoint;
 
 /// Reads this process's settings, for the profile that the mount selects.
 pub fn host_config(given: &Properties<'_>) -> AwsConfig {
@@ -85,7 +82,8 @@ pub fn is_path_style(config: &AwsConfig, endpoint: &str, bucket: &str) -> bool {
     match config.profile_value("s3.addressing_style").as_deref() {
         Some("path") => true,
         Some("virtual") => false,
-        Some(_) | None => !is_amazon_s3(&host) && !VIRTUAL_HOST_DOMAINS.iter().any(|domain| host.ends_with(domain)),
+        // Amazon prefers the bucket in the host, and the other providers require it.
+        Some(_) | None => Endpoint::parse(&host).service().is_none(),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Maps the URIs in catalogs and table metadata to paths in namespaces.
 
 use std::collections::BTreeMap;
-use types::GfsPath;
+use types::{Endpoint, GfsPath};
 use ufs::{Scheme, StoreUri};
 
 const HDFS_DEFAULT_PORT: &str = ":8020";
@@ -50,12 +50,12 @@ pub fn to_path(stores: &[MountedStore], location: &str) -> Result<GfsPath, Strin
 /// Returns the bucket of `BUCKET.ENDPOINT`, if the endpoint is the provider's own or that of a namespace on the bucket.
 fn without_endpoint<'a>(stores: &[MountedStore], uri: &'a StoreUri) -> &'a str {
     let Some((bucket, host)) = uri.bucket.split_once('.') else { return &uri.bucket };
-    let is_official = match uri.scheme {
-        // `REGION.oss-dls.aliyuncs.com` serves another file system.
-        Scheme::Oss => host.starts_with("oss-") && host.ends_with(".aliyuncs.com"),
-        Scheme::Cos => host.ends_with(".myqcloud.com") || host.ends_with(".tencentcos.cn"),
+    let service = match uri.scheme {
+        Scheme::Oss => "oss",
+        Scheme::Cos => "cos",
         _ => return &uri.bucket,
     };
+    let is_official = Endpoint::parse(host).service() == Some(service);
     let on_bucket = stores.iter().filter(|store| store.uri.scheme == uri.scheme && store.uri.bucket == bucket);
     let mut endpoints = on_bucket.flat_map(|store| &store.properties).filter(|(name, _)| name.contains("endpoint"));
     let is_configured = endpoints.any(|(_, url)| url.split(['/', ':']).any(|part| part == host));

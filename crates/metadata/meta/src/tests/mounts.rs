@@ -231,6 +231,8 @@ fn one_bucket_name_at_two_endpoints_is_no_overlap_from_its_level_on() {
         world.run(Op::RaiseRules(RaiseRules { version })).outcome.unwrap();
         assert_eq!(create(&mut world, "old", "https://s3.amazonaws.com"), "ok");
         assert_eq!(create(&mut world, "regional", "s3.eu-west-1.amazonaws.com"), "Refused");
+        // This is another store, but a released level must decide as it always has.
+        assert_eq!(create(&mut world, "balancer", "s3-front-123.us-east-1.elb.amazonaws.com"), "Refused");
         assert_eq!(create(&mut world, "unknown", ""), "Refused");
         assert_eq!(create(&mut world, "new", "http://minio.test:9000"), outcome);
     }
