@@ -321,6 +321,24 @@ mod tests {
         assert!(deposed.poll(&mut context).is_ready());
     }
 
+    #[test]
+    fn a_change_whose_handshake_outlasts_the_lease_is_not_sent() {
+        let shared = empty_master();
+        let mut context = Context::from_waker(Waker::noop());
+        let is_sent = std::cell::Cell::new(false);
+        let mut change = pin!(shared.while_leading(async {
+            master_shared::timers::yield_now().await;
+            is_sent.set(true);
+        }));
+        shared.set_leadership(Leadership { leads: true, lease_until: Monotonic(Duration::MAX) });
+        assert!(change.as_mut().poll(&mut context).is_pending());
+        shared.set_leadership(Leadership { leads: true, lease_until: Monotonic::default() });
+        assert!(change.as_mut().poll(&mut context).is_pending());
+        shared.set_leadership(Leadership { leads: false, lease_until: Monotonic::default() });
+        assert!(matches!(change.poll(&mut context), std::task::Poll::Ready(Err(Error::NotLeader))));
+        assert!(!is_sent.get());
+    }
+
     #[tokio::test]
     async fn leader_serves_reads_locally_while_its_lease_holds() {
         let shared = empty_master();

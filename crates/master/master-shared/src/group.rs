@@ -6,14 +6,19 @@ use journal::{Follower, MemberId, Membership};
 use parking_lot::Mutex;
 use proto::admin::{MasterAddress, MasterList};
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::task::Poll;
+use std::time::Duration;
 use tokio::sync::Notify;
 use types::{LogIndex, Monotonic, Term};
 
 /// The number of term changes that are remembered. Few suffice, because a checkpoint's term is looked up moments after
 /// the checkpoint is made.
 const TERMS_MAX: usize = 64;
+/// How often work that is waiting for the lease checks whether it has been renewed.
+const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Whether this master leads, and until when it may serve reads without contacting the group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -95,6 +100,32 @@ impl Shared {
         let deposed = self.group.deposed.notified();
         if self.leads() {
             deposed.await;
+        }
+    }
+
+    /// Runs `work`, which may change a store. It advances only while this master holds its lease, and is cancelled if
+    /// the master stops leading.
+    ///
+    /// A check before the work is not enough. A request may first wait for a retry, a queue or a slow handshake, and
+    /// would then reach the store after the next leader has taken over.
+    pub async fn while_leading<T>(&self, work: impl Future<Output = T>) -> Result<T, Error> {
+        let mut work = Box::pin(work);
+        let leased =
+            async {
+                loop {
+                    let until_lease_ends = poll_fn(|context| {
+                        if self.has_lease() { work.as_mut().poll(context).map(Some) } else { Poll::Ready(None) }
+                    });
+                    match until_lease_ends.await {
+                        Some(output) => return output,
+                        None => self.sleep(LEASE_POLL_INTERVAL).await,
+                    }
+                }
+            };
+        tokio::select! {
+            biased;
+            output = leased => Ok(output),
+            () = self.deposed() => Err(Error::NotLeader),
         }
     }
 

@@ -12,14 +12,9 @@ use types::{ErrorKind, Reason};
 use ufs::{Key, Removal};
 
 impl Stores {
-    /// Runs a task, and cancels it if this master stops leading. Otherwise its retries and multipart copies could reach
-    /// the store long after the next leader has taken over.
+    /// Runs a task under [`Shared::while_leading`](master_shared::Shared::while_leading).
     pub async fn execute_while_leading(&self, task: UfsTask) -> Result<TaskOutput, TaskError> {
-        tokio::select! {
-            biased;
-            result = self.execute(task) => result,
-            () = self.shared.deposed() => Err(not_leader()),
-        }
+        self.shared.while_leading(self.execute(task)).await.map_err(|_| not_leader())?
     }
 
     /// Executes one task. A mutation is sent only while this master holds its lease.

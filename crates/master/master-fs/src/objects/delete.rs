@@ -137,7 +137,7 @@ impl FileSystem {
         };
         let objects: Vec<ObjectVersion> = bulk.items.iter().map(any_version).collect();
         self.stores.check_lease()?;
-        match bulk.store.delete_versions(&objects).await.map_err(store_error) {
+        match self.shared().while_leading(bulk.store.delete_versions(&objects)).await?.map_err(store_error) {
             Ok(results) => {
                 Ok(results.into_iter().map(|it| it.map(drop).map_err(|it| store_error(it).into())).collect())
             }

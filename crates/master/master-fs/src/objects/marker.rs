@@ -81,7 +81,8 @@ impl FileSystem {
                         .is_some()))
         {
             self.stores.check_lease()?;
-            store.put_marker(&store_key(&directory.spot.key)?, &headers).await.map_err(store_error)?;
+            let key = store_key(&directory.spot.key)?;
+            self.shared().while_leading(store.put_marker(&key, &headers)).await?.map_err(store_error)?;
             self.record_marker(inode.id, true);
             let is_outdated = has_own || inode.xattrs.contains_key(TAGS_XATTR);
             let change = is_outdated.then_some(ObjectChange::Unmarked { directory: inode.id, is_implicit: false });

@@ -124,7 +124,8 @@ impl FileSystem {
     async fn try_set_tags(&self, status: &Status, tags: &Tags) -> Result<bool, Error> {
         if let Some(store) = self.tag_store(status).await? {
             self.stores.check_lease()?;
-            match store.set_tags(&store_key(&status.spot.key)?, tags).await {
+            let key = store_key(&status.spot.key)?;
+            match self.shared().while_leading(store.set_tags(&key, tags)).await? {
                 Ok(()) => {
                     self.record_tags(status, tags).await?;
                     return self.set_tags_attribute(status, &Tags::new()).await.map(|()| true);
