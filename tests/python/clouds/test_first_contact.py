@@ -15,14 +15,19 @@ import threading
 import pytest
 
 from clouds.identity import expiry, temporary_key
+from clouds.long_path import LongPath
 from clouds.test_boto3 import KEY, process
 from clouds.vendors import S3, Cos
+from conftest import free_ports
 from fuse.account import Account
 from stores.proxy import Proxy
 
 BOTO3 = "import boto3; assert boto3.client('s3').get_object(Bucket='bucket', Key='file')['Body'].read() == b'content'"
 SESSION = "sso_region = us-east-1\nsso_start_url = https://sso.test/start/#\n"
 SSO_ROLE = "sso_account_id = 1\nsso_role_name = lake\n"
+# Both are longer than the default limits, of 2 s for an acknowledgement and 1 s for a token.
+ROUND_TRIP_SECONDS = 2.5
+TOKEN_SECONDS = 1.5
 
 
 @pytest.fixture
@@ -142,6 +147,34 @@ def test_a_pods_token_does_not_go_to_the_proxy(user, store, identity, exception)
         assert not corporate.requests()
 
 
+def test_a_socks_proxy_in_all_proxy_is_ignored_with_a_warning(user, store):
+    user.environment |= KEY | {"ALL_PROXY": f"socks5://ann:hidden@127.0.0.1:{free_ports(1)[0]}"}
+    check_like_boto3(user, store)
+    warnings = user.run("doctor", store.uri).stderr
+    assert warnings.count("ALL_PROXY") == 1
+    assert "hidden" not in warnings
+
+
+def test_an_http_proxy_in_all_proxy_is_used(user, store):
+    with Proxy(None) as corporate, corporate.refuse():
+        user.environment |= KEY | {"ALL_PROXY": corporate.endpoint}
+        assert "access" in problems(user, store.uri)
+        assert corporate.requests()
+        assert not store.requests()
+
+
+@pytest.mark.parametrize("scheme", ["http", "https"])
+def test_the_doctor_names_a_proxy_that_refuses_connections(user, store, scheme):
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    user.environment |= KEY | {
+        "AWS_ENDPOINT_URL": f"{scheme}://127.0.0.1:{store.server_port}",
+        f"{scheme.upper()}_PROXY": f"http://ann:hidden@{address}",
+    }
+    problem = problems(user, store.uri)["access"]
+    assert f"no answer from the proxy {address}" in problem
+    assert "hidden" not in problem
+
+
 @pytest.fixture
 def instance(user, identity):
     user.environment |= {"AWS_EC2_METADATA_DISABLED": "false", "AWS_EC2_METADATA_SERVICE_ENDPOINT": identity.endpoint}
@@ -153,6 +186,17 @@ def test_a_container_beyond_the_hop_limit_uses_version_1(user, store, instance):
         check_like_boto3(user, store)
         with instance.respond(status=401):
             assert "hop limit" in problems(user, store.uri)["access"]
+
+
+def test_a_slow_metadata_service_gets_the_configured_time(user, store, instance):
+    def answer_late(request):
+        threading.Event().wait(TOKEN_SECONDS)
+        return 200, [], b"token"
+
+    user.environment |= {"AWS_METADATA_SERVICE_TIMEOUT": "5", "AWS_EC2_METADATA_V1_DISABLED": "true"}
+    with instance.compute("PutObject", answer_late) as tokens:
+        check_like_boto3(user, store)
+    assert len(tokens.requests) >= 2
 
 
 def test_an_instances_key_is_tried_after_its_expiry(user, store, instance):
@@ -261,6 +305,22 @@ def test_a_mount_records_the_buckets_region_and_keeps_its_state(user, amazon):
         (mount / "new").write_bytes((mount / "link").read_bytes())
         assert not amazon.requests(where=lambda request: request.status == 301)
         user.cli("umount", "mnt")
+
+
+@pytest.mark.full
+@pytest.mark.skipif(not os.path.exists("/dev/net/tun"), reason="needs /dev/net/tun")
+def test_a_small_file_is_written_over_a_round_trip_of_seconds(user):
+    with LongPath() as path:
+        distant = S3()
+        distant.socket.close()
+        distant.socket = socket.create_server((path.NEAR, distant.server_port))
+        with distant:
+            user.environment |= KEY | {"AWS_ENDPOINT_URL": f"http://{path.FAR}:{distant.server_port}"}
+            mount = user.mount(distant.uri)
+            path.round_trip_seconds = ROUND_TRIP_SECONDS
+            (mount / "new").write_bytes(b"written")
+            assert distant.contents() == {"new": b"written"}
+            assert len(distant.requests("PutObject")) == 1
 
 
 def test_a_bucket_that_can_be_listed_only_by_level_mounts(user, store):

@@ -22,10 +22,10 @@ use addresses::Addresses;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
-use http::{Request, Response};
-use reqwest::ClientBuilder;
+use http::{Request, Response, Uri};
+use proxies::Proxies;
+use reqwest::Url;
 use sending::Sending;
-use std::convert::identity;
 use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,7 +39,9 @@ const IDLE_CONNECTIONS_MAX: usize = 128;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long the kernel retransmits a change that the store's host has not acknowledged. Without this limit, the
 /// change of a deposed leader could outlast a partition and undo a later write. `socket` covers a process that has died.
-#[cfg(target_os = "linux")]
+///
+/// It applies only after the handshake, which changes nothing and may take longer on a slow line. A sender whose
+/// authority ends meanwhile must stop polling its request.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// A body of this size fits the receive window of a store that is too busy to read it.
 pub(super) const SMALL_BODY_BYTES_MAX: u64 = 32 << 10;
@@ -80,12 +82,16 @@ pub(super) fn client_trusting(url: &str, proxy: Option<&Proxy>, bundle: &Bundle)
     let tls = (!bundle.is_empty()).then(|| trust::client_config(bundle)).transpose();
     let tls = tls.map_err(|error| format!("cannot use the CA bundle: {error}"))?;
     let addresses = Addresses::default();
-    let builder = || {
+    let proxies = Arc::new(Proxies::new(url, proxy));
+    let builder = |delivery_timeout: Option<Duration>| {
         let learner = addresses.clone();
-        let connect = move |connecting| learner.clone().learn_from(socket::configure(connecting), socket::peer_of);
+        let connect = move |connecting| {
+            learner.clone().learn_from(socket::configure(connecting, delivery_timeout), socket::peer_of)
+        };
+        let proxies = proxies.clone();
         let builder = reqwest::Client::builder()
             .redirect(reqwest::redirect::Policy::none())
-            .proxy(proxies::choose(url, proxy))
+            .proxy(reqwest::Proxy::custom(move |url| proxies.choose(url).map(str::to_owned)))
             .connect_timeout(CONNECT_TIMEOUT)
             .pool_idle_timeout(IDLE_TIMEOUT)
             .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX)
@@ -94,11 +100,13 @@ pub(super) fn client_trusting(url: &str, proxy: Option<&Proxy>, bundle: &Bundle)
             .tcp_nodelay(true);
         if let Some(tls) = &tls { builder.tls_backend_preconfigured(tls.clone()) } else { builder }
     };
-    let build = |configure: fn(ClientBuilder) -> ClientBuilder| match configure(builder()).build() {
-        Err(_) if url.starts_with("http://") => configure(builder()).tls_certs_only([]).build(),
+    let build = |delivery_timeout| match builder(delivery_timeout).build() {
+        Err(_) if url.starts_with("http://") => builder(delivery_timeout).tls_certs_only([]).build(),
         built => built,
     };
-    let network = build(identity).and_then(|transfers| Ok(Network { transfers, changes: build(limit_delivery)? }));
+    let network = build(None).and_then(|transfers| {
+        Ok(Network { transfers, changes: build(Some(DELIVERY_TIMEOUT))?, proxies: proxies.clone() })
+    });
     let network = network.map_err(|error| {
         let cause = with_causes("cannot set up TLS", error.source());
         format!("{cause}; install the ca-certificates package or set SSL_CERT_FILE")
@@ -106,17 +114,12 @@ pub(super) fn client_trusting(url: &str, proxy: Option<&Proxy>, bundle: &Bundle)
     Ok(Arc::new(network))
 }
 
-fn limit_delivery(builder: ClientBuilder) -> ClientBuilder {
-    #[cfg(target_os = "linux")]
-    let builder = builder.tcp_user_timeout(DELIVERY_TIMEOUT);
-    builder
-}
-
 struct Network {
     /// Sends reads and large bodies. The delivery timeout would end such a request whenever a slow store pauses it.
     transfers: reqwest::Client,
     /// Sends all other requests, with the delivery timeout.
     changes: reqwest::Client,
+    proxies: Arc<Proxies>,
 }
 
 #[async_trait]
@@ -136,9 +139,7 @@ impl Transport for Network {
             }
         };
         let sent = client.request(parts.method, parts.uri.to_string()).headers(parts.headers).body(body).send().await;
-        // The host is named so that a wrong endpoint is visible. The rest of the URL may contain a token.
-        let host = parts.uri.authority().map_or("", |host| host.as_str());
-        let mut received = sent.map_err(|error| no_answer(host, &error.without_url()))?;
+        let mut received = sent.map_err(|error| self.no_answer(&parts.uri, &error.without_url()))?;
         let mut response = Response::new(());
         *response.status_mut() = received.status();
         *response.headers_mut() = std::mem::take(received.headers_mut());
@@ -147,20 +148,32 @@ impl Transport for Network {
     }
 }
 
-/// Describes a request without a response, and explains the errors of TLS and DNS.
-fn no_answer(host: &str, error: &reqwest::Error) -> Failure {
-    let remedy = match tls_error(error) {
-        Some(rustls::Error::InvalidMessage(_)) => "; this port does not use TLS, so start the endpoint with http://",
-        Some(error) if trust::is_ca_as_server(error) => {
-            "; the server's certificate is a CA's own, so name it in AWS_CA_BUNDLE for S3, or issue one with CA:FALSE"
-        }
-        Some(rustls::Error::InvalidCertificate(_)) => {
-            "; use the host name in the certificate, and name its CA in SSL_CERT_FILE or, for S3, AWS_CA_BUNDLE"
-        }
-        None if error.is_dns() => "; this host name is unknown",
-        Some(_) | None => "",
-    };
-    Failure::Unreachable { words: with_causes(&format!("no answer from {host}"), Some(error)) + remedy }
+impl Network {
+    /// Describes a request without a response, and explains the errors of TLS, DNS and proxies.
+    fn no_answer(&self, uri: &Uri, error: &reqwest::Error) -> Failure {
+        let proxy = Url::parse(&uri.to_string()).ok().and_then(|url| self.proxies.choose(&url));
+        let remedy = match tls_error(error) {
+            Some(rustls::Error::InvalidMessage(_)) => {
+                "; this port does not use TLS, so start the endpoint with http://"
+            }
+            Some(error) if trust::is_ca_as_server(error) => {
+                "; the server's certificate is a CA's own, so name it in AWS_CA_BUNDLE for S3, or issue one with CA:FALSE"
+            }
+            Some(rustls::Error::InvalidCertificate(_)) => {
+                "; use the host name in the certificate, and name its CA in SSL_CERT_FILE or, for S3, AWS_CA_BUNDLE"
+            }
+            None if proxy.is_some() && error.is_connect() => "; check the proxy and its setting",
+            None if error.is_dns() => "; this host name is unknown",
+            Some(_) | None => "",
+        };
+        // The host is named so that a wrong endpoint is visible. The rest of the URL may contain a token.
+        let host = uri.authority().map_or("", |host| host.as_str());
+        let peer = match proxy.map(proxies::address_of) {
+            Some(proxy) => format!("the proxy {proxy} on the way to {host}"),
+            None => host.to_owned(),
+        };
+        Failure::Unreachable { words: with_causes(&format!("no answer from {peer}"), Some(error)) + remedy }
+    }
 }
 
 fn tls_error<'a>(mut error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> {

@@ -11,7 +11,7 @@ use std::time::Duration;
 /// Delays before the second and third attempt.
 const RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(500)];
 /// Limit for all attempts at one provider.
-const TIMEOUT: Duration = Duration::from_secs(10);
+pub const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The access key of one cloud.
 pub trait SigningKey: Send + Sync + Unpin + 'static {

@@ -26,6 +26,8 @@ struct CloudState {
     requests: Vec<&'static str>,
     /// A service, the status that it returns, and how many more times.
     outage: Option<(&'static str, u16, usize)>,
+    /// How long the metadata service takes to send a session token.
+    token_delay: Duration,
 }
 
 impl Cloud {
@@ -96,6 +98,10 @@ struct Mock(Arc<Cloud>);
 
 impl HttpSend for Mock {
     async fn http_send(&self, request: http::Request<Bytes>) -> Result<http::Response<Bytes>> {
+        let token_delay = self.0.state.lock().token_delay;
+        if request.uri().path().ends_with("/api/token") && !token_delay.is_zero() {
+            sleep(token_delay).await;
+        }
         match self.0.respond(request.uri()) {
             (SILENT, _) => std::future::pending().await,
             (status, body) => Ok(http::Response::builder().status(status).body(body.into())?),
@@ -238,4 +244,20 @@ async fn cos_uses_the_pod_role_if_tke_configures_one_and_otherwise_the_cvm_role(
     assert_fails(cloud.cos(&env).get().await, true, &["web identity", "out of order"]);
     assert_fails(cloud.cos(&[token_file]).get().await, false, &["web identity"]);
     assert!(!cloud.requests()[1..].contains(&"node"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_session_token_is_awaited_for_the_configured_time() {
+    let cloud = Cloud::new();
+    cloud.state.lock().token_delay = Duration::from_millis(1500);
+    let version_2 = ("AWS_EC2_METADATA_V1_DISABLED", "true");
+    assert_fails(cloud.aws(&[], &[version_2]).get().await, false, &["AWS_METADATA_SERVICE_TIMEOUT", "hop limit"]);
+    assert_eq!(token(&cloud.aws(&[], &[version_2, ("AWS_METADATA_SERVICE_TIMEOUT", "5")])).await, "node-1");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_wait_for_the_session_token_leaves_time_for_version_1() {
+    let cloud = Cloud::new();
+    cloud.state.lock().token_delay = LIFETIME;
+    assert_eq!(token(&cloud.aws(&[], &[("AWS_METADATA_SERVICE_TIMEOUT", "60")])).await, "node-1");
 }

@@ -2,7 +2,8 @@
 //!
 //! A linger time of zero makes the kernel discard unsent bytes when the connection is closed, also by the death of the
 //! process. Otherwise a write could outlast a partition, and replace a later one. A limit on unsent bytes lets `sending`
-//! follow an upload. reqwest hides its sockets, so each is found by its addresses.
+//! follow an upload. reqwest's own delivery timeout would also limit the handshake. reqwest hides its sockets, so each is
+//! found by its addresses.
 //!
 //! A new socket gets the lowest free descriptor. The search starts at the descriptors that were next in turn while the
 //! connection was made, so its cost does not grow with the number of the server's clients.
@@ -24,11 +25,14 @@ const DESCRIPTORS_MAX: RawFd = 1 << 20;
 const NEIGHBOURS: RawFd = 32;
 
 /// Makes a connection, and sets its options.
-pub(super) async fn configure<C: Connection, E>(connecting: impl Future<Output = Result<C, E>>) -> Result<C, E> {
+pub(super) async fn configure<C: Connection, E>(
+    connecting: impl Future<Output = Result<C, E>>,
+    delivery_timeout: Option<Duration>,
+) -> Result<C, E> {
     let mut expected = Vec::new();
     let connection = noting_free_descriptors(connecting, &mut expected).await?;
     if let Some(addresses) = addresses_of(&connection)
-        && let Err(error) = set_options(&addresses, &expected)
+        && let Err(error) = set_options(&addresses, &expected, delivery_timeout)
     {
         tracing::warn!(%error, "cannot set the options of a connection to an under store");
     }
@@ -65,7 +69,8 @@ fn search_order(expected: &[RawFd]) -> impl Iterator<Item = RawFd> {
     expected.iter().copied().chain(neighbours).chain(0..DESCRIPTORS_MAX)
 }
 
-fn set_options(addresses: &HttpInfo, expected: &[RawFd]) -> io::Result<()> {
+#[cfg_attr(not(target_os = "linux"), allow(unused_variables))]
+fn set_options(addresses: &HttpInfo, expected: &[RawFd], delivery_timeout: Option<Duration>) -> io::Result<()> {
     for number in search_order(expected) {
         // SAFETY: the number is not -1. A descriptor that is closed or belongs to other code is only asked for its
         // addresses, which changes nothing. The one that matches is kept open by the caller's connection.
@@ -75,6 +80,10 @@ fn set_options(addresses: &HttpInfo, expected: &[RawFd]) -> io::Result<()> {
             && peer.try_into() == Ok(addresses.remote_addr())
         {
             sockopt::set_socket_linger(socket, Some(Duration::ZERO))?;
+            #[cfg(target_os = "linux")]
+            if delivery_timeout.is_some() {
+                socket2::SockRef::from(&socket).set_tcp_user_timeout(delivery_timeout)?;
+            }
             #[cfg(target_os = "linux")]
             socket2::SockRef::from(&socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
             return Ok(());
@@ -87,6 +96,35 @@ fn set_options(addresses: &HttpInfo, expected: &[RawFd]) -> io::Result<()> {
 mod tests {
     use super::*;
     use tokio::net::{TcpListener, TcpStream};
+
+    /// Returns the delivery timeout of the connection on which a request with `method` has arrived.
+    #[cfg(target_os = "linux")]
+    async fn delivery_timeout_of(method: http::Method) -> Option<Duration> {
+        let store = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let url = format!("http://{}/", store.local_addr().expect("an address"));
+        let network = crate::object::network::client(&url, None).expect("a client");
+        let request = http::Request::builder().method(method).uri(&url).body(Vec::new()).expect("a request");
+        let inspect = async {
+            let (connection, client) = store.accept().await.expect("a connection");
+            connection.peek(&mut [0]).await.expect("the request");
+            // SAFETY: as in `set_options`. The request keeps its socket open.
+            let mut sockets = search_order(&[]).map(|number| unsafe { BorrowedFd::borrow_raw(number) });
+            let socket = sockets.find(|socket| getsockname(socket).is_ok_and(|local| local.try_into() == Ok(client)));
+            socket2::SockRef::from(&socket.expect("the client's socket")).tcp_user_timeout().expect("an option")
+        };
+        tokio::select! {
+            timeout = inspect => timeout,
+            response = network.fetch(request) => panic!("the request has ended: {:?}", response.err()),
+        }
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn only_a_change_has_the_delivery_timeout_when_it_is_sent() {
+        let limit = Some(crate::object::network::DELIVERY_TIMEOUT);
+        assert_eq!(delivery_timeout_of(http::Method::DELETE).await, limit);
+        assert!(delivery_timeout_of(http::Method::GET).await > limit);
+    }
 
     #[tokio::test]
     async fn a_new_socket_is_found_without_examining_those_of_clients() {
