@@ -5,7 +5,9 @@
 //! `sign` adds the credential and `network` sends.
 
 mod accelerated;
+mod annotations;
 mod azure;
+mod body;
 mod buckets;
 mod checksum;
 mod clock;
@@ -18,6 +20,7 @@ mod directories;
 mod encoding;
 mod exclusive;
 mod fail;
+mod fallback;
 mod gcs;
 mod headers;
 mod kept_headers;
@@ -64,6 +67,7 @@ pub use clock::clock_problem;
 pub use copy::CopyDirectives;
 pub use cos::CosOptions;
 use fail::Redactor;
+pub use fallback::Fallback;
 use http::Method;
 pub use multipart::PART_BYTES_MIN;
 #[cfg(feature = "test-support")]
@@ -110,6 +114,8 @@ struct Bucket {
     may_list_folders: AtomicBool,
     exclusive_creates: exclusive::ExclusiveCreates,
     part_etags: parking_lot::Mutex<relay::PartEtags>,
+    part_refusal: copy::PartRefusal,
+    copy_progress: copy::CopyProgress,
     options: BucketOptions,
     transport: Arc<dyn network::Transport>,
     meter: metered::MeterSlot,
@@ -151,6 +157,8 @@ impl ObjectStore {
             is_accelerated: OnceCell::new_with(is_accelerated),
             exclusive_creates: exclusive::ExclusiveCreates::default(),
             part_etags: parking_lot::Mutex::default(),
+            part_refusal: copy::PartRefusal::default(),
+            copy_progress: copy::CopyProgress::default(),
             may_list_folders,
             url,
             prefix: uri.base.split('/').filter(|name| !name.is_empty()).flat_map(|name| [name, "/"]).collect(),

@@ -14,7 +14,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use types::{Entropy, Quirk};
 use ufs::conformance::{CHECKS, Check, Outcome};
 use ufs::{
-    Capabilities, CopyDefects, Key, LayerOptions, Layered, Precision, StoreTarget, UfsError, UnderStore,
+    Capabilities, CopyDefects, Fallback, Key, LayerOptions, Layered, Precision, StoreTarget, UfsError, UnderStore,
     VERSION_BATCH_MAX,
 };
 
@@ -61,6 +61,8 @@ pub struct Report {
     uri: String,
     pub capabilities: Capabilities,
     defects: CopyDefects,
+    /// `None` unless they were probed.
+    pub fallbacks: Option<Vec<Fallback>>,
     /// The name of each check that has run, and its failure.
     pub results: Vec<(&'static str, Option<String>)>,
     /// An error if the suite was interrupted, or could not remove its directory.
@@ -76,6 +78,7 @@ pub async fn run_suite(target: &StoreTarget) -> anyhow::Result<Report> {
     let store = open(&target.uri)?;
     let mut capabilities = store.detect_capabilities().await?;
     let mut defects = CopyDefects::default();
+    let mut fallbacks = None;
     let scratch = Key::parse(&format!("{SCRATCH_PREFIX}{:016x}/", SystemEntropy.next_u64()))?;
     let scratch_uri = uri_of(&store, &scratch);
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
@@ -95,6 +98,10 @@ pub async fn run_suite(target: &StoreTarget) -> anyhow::Result<Report> {
                 Ok(probed) => defects = probed,
                 Err(error) => results.push(("probing_copy_defects", Some(error.to_string()))),
             }
+            match bucket.probe_fallbacks(&scratch).await {
+                Ok(probed) => fallbacks = Some(probed),
+                Err(error) => results.push(("probing_fallbacks", Some(error.to_string()))),
+            }
         }
         match probe(&store, &scratch).await {
             Ok(probed) => capabilities = probed,
@@ -112,7 +119,7 @@ pub async fn run_suite(target: &StoreTarget) -> anyhow::Result<Report> {
     if ending.is_ok() && !is_complete {
         ending = Err(anyhow!("interrupted after {} of {} checks", results.len(), CHECKS.len()));
     }
-    Ok(Report { uri: store.uri().to_owned(), capabilities, defects, results, ending })
+    Ok(Report { uri: store.uri().to_owned(), capabilities, defects, fallbacks, results, ending })
 }
 
 /// Runs a check on a store whose root is the new directory `dir`.
@@ -159,6 +166,10 @@ pub fn weaker_guarantees(detected: Capabilities) -> Vec<&'static str> {
         quirks = quirks.with(Quirk::NoDeleteIfMatch);
     }
     quirks.iter().filter_map(Quirk::weaker_guarantee).collect()
+}
+
+pub fn describe_fallbacks(fallbacks: &[Fallback]) -> Vec<String> {
+    fallbacks.iter().map(|fallback| format!("{}: {}", fallback.name(), fallback.description())).collect()
 }
 
 fn quirk_names(detected: Capabilities) -> Vec<&'static str> {
@@ -213,7 +224,7 @@ fn precision(detected: Capabilities) -> &'static str {
 }
 
 fn text_report(report: &Report) -> String {
-    let Report { ref uri, capabilities: detected, defects, ref results, .. } = *report;
+    let Report { ref uri, capabilities: detected, defects, ref fallbacks, ref results, .. } = *report;
     let row = |name: &str, value: &str| vec![format!("  {name}"), value.to_owned()];
     let mut rows: Vec<_> =
         flags(detected, defects).map(|(_, name, has)| row(name, if has { "yes" } else { "no" })).into();
@@ -223,6 +234,9 @@ fn text_report(report: &Report) -> String {
     let weaker = weaker_guarantees(detected);
     if !weaker.is_empty() {
         report += &format!("Weaker guarantees:\n  {}\n\n", weaker.join("\n  "));
+    }
+    if let Some(fallbacks) = fallbacks.as_ref().filter(|fallbacks| !fallbacks.is_empty()) {
+        report += &format!("Fallbacks:\n  {}\n\n", describe_fallbacks(fallbacks).join("\n  "));
     }
     for (name, failure) in results {
         report +=
@@ -243,6 +257,7 @@ fn json_report(report: &Report) -> serde_json::Value {
         "capabilities": capabilities,
         "quirks": quirk_names(detected),
         "weakerGuarantees": weaker_guarantees(detected),
+        "fallbacks": report.fallbacks.iter().flatten().map(|fallback| fallback.name()).collect::<Vec<_>>(),
         "checks": checks.collect::<Vec<_>>(),
     })
 }

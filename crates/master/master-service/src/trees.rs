@@ -38,8 +38,8 @@ impl TreeOperations for Trees {
         let is_visible =
             |intent: &&Intent| requester.superuser || intent.tree().is_some_and(|tree| tree.user == requester.user);
         let jobs = self.fs.handle.read(|read| master_background::jobs::attribute_operations(read, &requester)).await?;
-        let operations =
-            intents.iter().filter(is_visible).filter_map(progress).chain(jobs).take(OPERATIONS_MAX).collect();
+        let trees = intents.iter().filter(is_visible).filter_map(|intent| progress(intent, self.copied_parts(intent)));
+        let operations = trees.chain(jobs).take(OPERATIONS_MAX).collect();
         Ok(Response::new(ListTreeOperationsResponse { operations }))
     }
 
@@ -89,6 +89,14 @@ impl TreeOperations for Trees {
 }
 
 impl Trees {
+    /// Returns the number of finished parts of the objects that a rename is copying.
+    fn copied_parts(&self, intent: &Intent) -> u64 {
+        let copying = intent.tree().filter(|tree| matches!(tree.phase, TreePhase::Copying { .. }));
+        let Some(target) = copying.and_then(meta::TreeOperation::target) else { return 0 };
+        let Ok(store) = self.fs.stores.get(intent.mount) else { return 0 };
+        store.as_object_store().map_or(0, |bucket| bucket.copied_parts(&target.key))
+    }
+
     /// Converts a leftover for the response. Returns `None` if the store is no longer mounted or confirms that the
     /// objects are gone.
     async fn unless_removed(&self, report: meta::Leftover) -> Option<Leftover> {
@@ -98,7 +106,7 @@ impl Trees {
     }
 }
 
-fn progress(intent: &Intent) -> Option<TreeOperation> {
+fn progress(intent: &Intent, copied_parts: u64) -> Option<TreeOperation> {
     let tree = intent.tree()?;
     let phase = match tree.phase {
         TreePhase::Listing { .. } => "listing",
@@ -107,11 +115,13 @@ fn progress(intent: &Intent) -> Option<TreeOperation> {
         TreePhase::Deleting { .. } | TreePhase::Pruning { .. } => "deleting",
         TreePhase::RollingBack { .. } => "rolling back",
     };
+    // Clients wait for as long as the operation's description changes, and one object can take longer than their timeout.
+    let phase = if copied_parts > 0 { format!("{phase} (parts done: {copied_parts})") } else { phase.to_owned() };
     Some(TreeOperation {
         operation: intent.operation.map(proto::convert::operation_id::to_admin),
         path: tree.source.path.to_string(),
         target: tree.target().map(|target| target.path.to_string()).unwrap_or_default(),
-        phase: phase.to_owned(),
+        phase,
         objects: tree.objects,
         objects_done: tree.objects_done,
     })

@@ -2,66 +2,41 @@
 //!
 //! Object ACLs are not copied, because reading one costs a further request. The copy gets the mount's canned ACL.
 
+mod form;
 mod new_object;
+mod parts;
+mod progress;
 mod streamed;
 
+pub(super) use form::{PartRefusal, is_refusal};
 pub use new_object::CopyDirectives;
+pub(super) use parts::{copy_part, equal_prefix_parts, prefix_parts};
+pub(super) use progress::CopyProgress;
 
-use super::checksum::looks_like_md5;
 use super::condition::Mutation;
-use super::multipart::{Multipart, PART_BYTES_MAX, Receipt, Target, is_conflict, part_bytes};
-use super::provider::{Protocol, may_drop_tags};
+use super::headers::is_content_header;
+use super::multipart::Multipart;
+use super::provider::Protocol;
 use super::request::{Call, Head};
 use super::s3::host_of;
+use super::tags::{IGNORED_QUERY, TagResponse};
+use super::write::{ObjectWriter, is_voided};
 use super::{Bucket, ObjectStore, azure, bare_tag, header_tag, xml};
 use crate::error::{Failure, UfsError, Verb};
-use crate::headers::CONTENT_HEADERS;
 use crate::key::Key;
 use crate::layered::RequestCost;
-use crate::store::{COPIED_PREFIX_BYTES_MIN, Condition};
+use crate::store::{Condition, WriteOptions, Writer};
 use crate::tags::encode_tags;
 use crate::version::{CopySource, ObjectVersion};
+use form::{PartsFor, PlannedUpload};
 use futures::future::BoxFuture;
 use http::{HeaderMap, Method};
-use std::ops::Range;
-use std::sync::Arc;
 use types::{Fingerprint, Quirk};
 
-/// A copied part needs no buffer, so it is this many times larger than an uploaded one.
-const COPY_PART_FACTOR: u64 = 8;
-/// A larger object is copied faster in parallel parts, because a store copies each request at a limited rate.
-const PARALLEL_COPY_BYTES_MIN: u64 = 128 << 20;
-/// A copied prefix has at most this many parts, unless they would exceed the maximum size.
-const PREFIX_PARTS_MAX: u64 = 500;
 /// The number of uploads that a copy starts if their completions race with other requests.
 const UPLOADS_MAX: u32 = 3;
 
 impl Bucket {
-    fn copy_part_bytes(&self) -> u64 {
-        (self.options.part_bytes() * COPY_PART_FACTOR).min(PART_BYTES_MAX)
-    }
-
-    /// Returns whether to copy an object in one request.
-    fn copies_in_one_request(&self, source: &Head) -> bool {
-        let length = source.version.length;
-        let gains_from_parts = length >= PARALLEL_COPY_BYTES_MIN && !self.needs_one_request(source);
-        self.has(Quirk::NoPartCopy) || !(self.needs_parts(length) || gains_from_parts)
-    }
-
-    /// Returns whether the store's limit rules out one request, or the mount has chosen parts by setting their size.
-    fn needs_parts(&self, length: u64) -> bool {
-        length > self.provider.copy_bytes_max || (self.options.has_part_size() && length > self.copy_part_bytes())
-    }
-
-    /// Returns whether a copy in parts would lose something: an ETag that programs use as the MD5 of the content, or
-    /// metadata that the store cannot put into a header.
-    fn needs_one_request(&self, source: &Head) -> bool {
-        let has = |suffix| source.headers.contains_key(self.provider.header(suffix));
-        let is_tag_opaque = self.has_kms_key(source) || has("server-side-encryption-customer-algorithm");
-        let has_md5_form = matches!(&source.version.fingerprint, Some(Fingerprint::Etag(tag)) if looks_like_md5(tag));
-        (has_md5_form && !is_tag_opaque) || has("missing-meta")
-    }
-
     /// Looks up an object that is to be deleted once it has been copied.
     pub(super) async fn rename_source(&self, verb: Verb, key: &Key) -> Result<Option<Head>, UfsError> {
         if self.provider.protocol != Protocol::Blob || self.is_accelerated.get() != Some(&false) {
@@ -188,6 +163,7 @@ impl CopyJob<'_> {
     async fn run(&self) -> Result<ObjectVersion, UfsError> {
         let bucket = &self.store.bucket;
         let is_exclusive = *self.condition == Condition::Absent;
+        let _running = bucket.copy_progress.begin(self.to);
         match self.send().await {
             Ok(copy) => Ok(copy),
             // Status 412 does not say whether the condition on the source or on the target failed.
@@ -208,18 +184,16 @@ impl CopyJob<'_> {
             checked => checked?,
         }
         let mut uploads = 0;
-        let needs_parts = bucket.needs_parts(self.source.version.length);
-        while !bucket.copies_in_one_request(&self.source) {
+        while let Some(upload) = Box::pin(self.upload_with_parts(self.planned_upload())).await? {
             uploads += 1;
-            match self.in_parts(needs_parts).await {
-                Err(error) if error.is_unsupported() => break,
-                // The credential may be allowed to copy, but not to read tags or to start an upload.
-                Err(error) if !needs_parts && matches!(error.failure(), Failure::Refused { .. }) => break,
-                Err(error) if is_conflict(&error) && uploads < UPLOADS_MAX => {}
+            match Box::pin(self.complete(upload)).await {
+                Err(error) if is_voided(&error) && uploads < UPLOADS_MAX => {}
                 outcome => return outcome,
             }
         }
-        self.in_one_request().await
+        let outcome = self.in_one_request().await;
+        bucket.part_refusal.record_plain_form(self.to, outcome.is_ok());
+        outcome
     }
 
     /// Sends Copy Blob, which takes any size and keeps everything but the tags and the tier.
@@ -260,61 +234,33 @@ impl CopyJob<'_> {
         if copy.mtime_ns.is_some() { Ok(copy) } else { self.with_time(copy).await }
     }
 
-    async fn in_parts(&self, needs_parts: bool) -> Result<ObjectVersion, UfsError> {
+    fn planned_upload(&self) -> PlannedUpload {
         let mut headers = self.storage_headers();
-        headers.extend(self.content_headers().await?);
-        // One request would also keep tags that the store has not announced.
-        if !needs_parts && !self.reports_tags() {
-            match self.tagging_header().await {
-                Err(error) if error.is_unsupported() => {}
-                tags => headers.extend(tags?),
-            }
-        }
-        let mut upload =
-            Multipart::begin(self.store, Verb::Copy, self.to, headers.clone(), self.store.policy.copy_log()).await?;
-        match self.fill_and_complete(&mut upload).await {
-            Ok(tag) => {
-                upload.completed().await;
-                let has_tags = headers.contains_key(self.store.bucket.provider.header("tagging"));
-                if has_tags && may_drop_tags(&self.source.headers) {
-                    self.store.repeat_tags(self.to, &headers).await;
-                }
-                self.with_time(self.copy_with_tag(tag)).await
-            }
-            Err(error) => {
-                let _ = upload.abort().await; // a failed abort is retried in the background
-                Err(error)
-            }
-        }
+        headers.extend(self.metadata_headers());
+        PlannedUpload { purpose: PartsFor::Speed, headers, keeps_tags: true, log: self.store.policy.copy_log() }
     }
 
-    async fn fill_and_complete(&self, upload: &mut Multipart) -> Result<String, UfsError> {
-        let source = &self.source.version;
-        let size = part_bytes(self.store.bucket.copy_part_bytes(), Some(source.length), 0);
-        for index in 0..source.length.div_ceil(size) {
-            let range = index * size..source.length.min((index + 1) * size);
-            upload.add_part(|target, number| copy_part(target, number, source.clone(), range)).await?;
-        }
-        upload.drain_to(0).await?;
+    /// Completes an upload that has all its parts, or else aborts it.
+    async fn complete(&self, upload: Multipart) -> Result<ObjectVersion, UfsError> {
+        let options = WriteOptions { condition: self.condition.clone(), ..WriteOptions::default() };
+        let length = self.source.version.length;
+        let mut writer = ObjectWriter::completing(self.store, self.to, options, upload, length, false);
         // A store that ignores the condition on each part could have mixed two versions of the source.
+        let outcome = match self.check_source().await {
+            Ok(()) => Box::pin(writer.finish_multipart()).await,
+            Err(error) => Err(error),
+        };
+        if outcome.is_err() {
+            writer.abort().await.ok(); // a failed abort is retried in the background
+        }
+        outcome
+    }
+
+    async fn check_source(&self) -> Result<(), UfsError> {
         let current = head(self.store, self.from).await?.ok_or(Failure::NotFound);
         current
-            .and_then(|current| source.check(&current.version))
-            .map_err(|failure| self.store.bucket.error(Verb::Copy, self.from, failure))?;
-        // MinIO and versioned COS buckets may ignore the condition, and the parts may have taken hours.
-        if *self.condition == Condition::Absent && head(self.store, self.to).await?.is_some() {
-            return Err(self.store.bucket.error(Verb::Copy, self.to, Failure::AlreadyExists));
-        }
-        if let Condition::Is(expected) = self.condition {
-            let found = head(self.store, self.to).await?.and_then(|head| head.version.fingerprint);
-            if found.as_ref() != Some(expected) {
-                return Err(self.store.bucket.changed_error(Verb::Copy, self.to, expected, found.as_ref()));
-            }
-        }
-        self.store
-            .policy
-            .publish(Verb::Copy, self.from, RequestCost::Complete, || upload.complete(self.condition))
-            .await
+            .and_then(|current| self.source.version.check(&current.version))
+            .map_err(|failure| self.store.bucket.error(Verb::Copy, self.from, failure))
     }
 
     fn copy_with_tag(&self, tag: String) -> ObjectVersion {
@@ -349,7 +295,7 @@ impl CopyJob<'_> {
 
     fn metadata_headers(&self) -> HeaderMap {
         let mut headers = self.store.bucket.vendor_headers(&self.source, &["meta-"]);
-        headers.extend(self.source.select(|name| CONTENT_HEADERS.contains(&name)));
+        headers.extend(self.source.select(|name| is_content_header(name, &self.source.headers)));
         headers
     }
 
@@ -360,55 +306,18 @@ impl CopyJob<'_> {
     /// Reads the source's tags, and returns the header that sets them.
     async fn tagging_header(&self) -> Result<HeaderMap, UfsError> {
         let ObjectStore { bucket, policy } = self.store;
-        let read = || bucket.tags(Verb::Copy, self.from);
-        let tags = policy.run(Verb::Copy, self.from, RequestCost::Metadata, read).await?;
-        self.store.tagging_header(self.to, &encode_tags(&tags))
+        let read = || bucket.request_tags(Verb::Copy, self.from);
+        match policy.run(Verb::Copy, self.from, RequestCost::Metadata, read).await {
+            Ok(TagResponse::Tags(tags)) => self.store.tagging_header(self.to, &encode_tags(&tags)),
+            Ok(TagResponse::NoTagSet) => Ok(HeaderMap::new()),
+            // Unlike "not implemented", this does not say that the object has no tags.
+            Ok(TagResponse::Ignored) => {
+                Err(bucket.error(Verb::Copy, self.from, Failure::BadRequest { words: IGNORED_QUERY.into() }))
+            }
+            Err(error) if error.is_unsupported() && !self.reports_tags() => Ok(HeaderMap::new()),
+            Err(error) => Err(error),
+        }
     }
-}
-
-/// Splits the first `length` bytes of an object into parts of almost equal size. More parts follow them, so even
-/// the last one must have the minimum size, and most part numbers must stay free.
-pub(super) fn prefix_parts(upload_part_bytes: u64, length: u64) -> impl Iterator<Item = Range<u64>> {
-    let preferred_bytes = (upload_part_bytes * COPY_PART_FACTOR).max(COPIED_PREFIX_BYTES_MIN);
-    let count = (length / preferred_bytes).clamp(1, PREFIX_PARTS_MAX).max(length.div_ceil(PART_BYTES_MAX));
-    let start = move |index: u64| index * (length / count) + index.min(length % count);
-    (0..count).map(move |index| start(index)..start(index + 1))
-}
-
-/// Like [`prefix_parts`], with exactly equal sizes. Fewer bytes than there are parts remain after the last one.
-pub(super) fn equal_prefix_parts(upload_part_bytes: u64, length: u64) -> impl Iterator<Item = Range<u64>> {
-    let count = super::part::to_u64(prefix_parts(upload_part_bytes, length).count());
-    let size = length / count;
-    (0..count).map(move |index| index * size..(index + 1) * size)
-}
-
-pub(super) async fn copy_part(
-    target: Arc<Target>,
-    number: u64,
-    source: ObjectVersion,
-    range: Range<u64>,
-) -> Result<Receipt, UfsError> {
-    let ObjectStore { bucket, policy } = &target.store;
-    if bucket.has(Quirk::NoPartCopy) {
-        return Err(target.error(Failure::Unsupported { words: "it cannot copy a part".into() }));
-    }
-    if bucket.is_seaweedfs()
-        && let Some(found) = Box::pin(head(&target.store, &Key::unchecked(&source.key))).await?
-    {
-        streamed::check_copyable(&target.store, &found).await?;
-    }
-    let call = with_source(target.part_call(number), &source);
-    let call = call.vendor_header("copy-source-range", format!("bytes={}-{}", range.start, range.end - 1));
-    if bucket.provider.protocol == Protocol::Blob {
-        azure::copy::copy_block(&target.store, &call, range.end - range.start).await?;
-        return Ok(Receipt { number, tag: String::new(), crc32c: None, was_resent: false });
-    }
-    let send = || call.document::<xml::Stored>("CopyPartResult");
-    let stored = policy.run(Verb::Copy, &target.key, RequestCost::Copy(range.end - range.start), send).await;
-    if stored.as_ref().is_err_and(UfsError::is_unsupported) {
-        bucket.learn(Quirk::NoPartCopy);
-    }
-    Ok(Receipt { number, tag: stored?.e_tag, crc32c: None, was_resent: false })
 }
 
 /// Names the source of a copy request and pins its content.
@@ -428,24 +337,4 @@ pub(super) fn with_source<'a>(mut call: Call<'a>, source: &ObjectVersion) -> Cal
         Protocol::Blob => bucket.url.clone(),
     };
     call.vendor_header("copy-source", format!("{origin}/{}", bucket.encoded_path(&Key::unchecked(&source.key))))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_parts_of_a_prefix_cover_it_within_the_limits_of_the_store() {
-        for length in [5 << 20, (64 << 20) + 1, (128 << 20) + 1, 1 << 30, (5 << 30) + 1, (5 << 40) - 1] {
-            for upload_part_bytes in [5 << 20, 8 << 20, PART_BYTES_MAX] {
-                let parts: Vec<Range<u64>> = prefix_parts(upload_part_bytes, length).collect();
-                assert!(parts.len() <= 1024 && parts.windows(2).all(|pair| pair[0].end == pair[1].start));
-                assert_eq!((parts[0].start, parts[parts.len() - 1].end), (0, length));
-                let limits = COPIED_PREFIX_BYTES_MIN..=PART_BYTES_MAX;
-                assert!(parts.iter().all(|part| limits.contains(&(part.end - part.start))), "{length}");
-                let equal: Vec<Range<u64>> = equal_prefix_parts(upload_part_bytes, length).collect();
-                assert!(limits.contains(&equal[0].end) && length - equal[equal.len() - 1].end < 1024, "{length}");
-            }
-        }
-    }
 }

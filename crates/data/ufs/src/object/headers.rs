@@ -27,9 +27,20 @@ pub(super) fn from_response(headers: &HeaderMap, provider: &Provider) -> BTreeMa
     let translate = |(name, value): (&HeaderName, &HeaderValue)| {
         let name = match name.as_str().strip_prefix(metadata_prefix.as_str()) {
             Some(rest) => format!("{METADATA_PREFIX}{rest}"),
-            None => CONTENT_HEADERS.contains(&name.as_str()).then(|| name.to_string())?,
+            None => is_content_header(name.as_str(), headers).then(|| name.to_string())?,
         };
         Some((name, String::from_utf8_lossy(value.as_bytes()).into_owned()))
     };
     headers.iter().filter_map(translate).collect()
+}
+
+/// Returns whether the header `name` of a response is one of the object's own content headers.
+pub(super) fn is_content_header(name: &str, response: &HeaderMap) -> bool {
+    let is_added = || forces_download(response) && response.get(name).is_some_and(|value| value == "attachment");
+    CONTENT_HEADERS.contains(&name) && !(name == "content-disposition" && is_added())
+}
+
+/// Returns whether COS has added `Content-Disposition: attachment` to a response, as it does on its default domains.
+pub(super) fn forces_download(response: &HeaderMap) -> bool {
+    response.contains_key("x-cos-force-download")
 }

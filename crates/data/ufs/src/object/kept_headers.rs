@@ -4,7 +4,14 @@
 use super::Bucket;
 use super::request::Head;
 use super::transport::text;
+use crate::error::{Failure, UfsError};
 use http::HeaderMap;
+
+/// Returns whether a store has refused a request for its storage class. MinIO reports the tier to which it has moved an
+/// object as a class, but accepts no tier in a write.
+pub(super) fn refuses_class(error: &UfsError) -> bool {
+    matches!(error.failure(), Failure::BadRequest { words } if words.starts_with("InvalidStorageClass"))
+}
 
 impl Bucket {
     /// Returns the headers for the target of a rename of `source`.

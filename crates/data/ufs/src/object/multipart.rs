@@ -6,7 +6,7 @@ use super::provider::Protocol;
 use super::request::Call;
 use super::{Bucket, ObjectStore, bare_tag, xml};
 use crate::error::{Failure, UfsError, Verb};
-use crate::flow::Flow;
+use crate::flow::{Flow, Role, Watch};
 use crate::key::Key;
 use crate::layered::RequestCost;
 use crate::store::Condition;
@@ -95,7 +95,8 @@ impl Multipart {
         }
         // The task outlives an attempt that is cancelled or times out. Its upload is then dropped, and so aborted.
         let attempt = || async {
-            let task = tokio::spawn(Multipart::create(target.clone()));
+            let watch = Watch::current().unwrap_or_else(|| Watch::new(Role::None));
+            let task = tokio::spawn(watch.scope(Multipart::create(target.clone())));
             task.await.map_err(|error| target.error(interrupted(&error)))?
         };
         let upload = store.policy.run(verb, key, RequestCost::Metadata, attempt).await?;
@@ -142,6 +143,17 @@ impl Multipart {
         &self.target.headers
     }
 
+    pub fn target(&self) -> &Arc<Target> {
+        &self.target
+    }
+
+    /// Records the first parts of a new upload, in any order.
+    pub fn start_with(&mut self, mut receipts: Vec<Receipt>) {
+        receipts.sort_by_key(|receipt| receipt.number);
+        self.part_count = super::part::to_u64(receipts.len());
+        self.receipts = receipts;
+    }
+
     pub fn part_count(&self) -> u64 {
         self.part_count
     }
@@ -161,7 +173,12 @@ impl Multipart {
 
     /// Waits until fewer than a fixed number of parts are in flight.
     pub async fn wait_for_slot(&mut self) -> Result<(), UfsError> {
-        self.drain_to(self.chosen_width().unwrap_or(Flow::INITIAL_STREAM_WIDTH).saturating_sub(1)).await
+        self.drain_to(self.fixed_width() - 1).await
+    }
+
+    /// Returns the number of concurrent parts where it does not follow the measured rate.
+    pub fn fixed_width(&self) -> usize {
+        self.chosen_width().unwrap_or(Flow::INITIAL_STREAM_WIDTH).max(1)
     }
 
     /// Waits until fewer parts are in flight than the link can use, or than a user has chosen.

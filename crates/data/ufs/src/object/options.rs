@@ -19,6 +19,8 @@ use std::fmt;
 pub struct BucketOptions {
     part_bytes: Option<u64>,
     pub(super) parts_in_flight: Option<usize>,
+    /// The length in bytes from which copies use parts.
+    pub(super) copy_threshold: Option<u64>,
     pub(super) credential_sources: Vec<CredentialSource>,
     /// The AWS profile that the mount selects.
     pub(super) profile: Option<String>,
@@ -55,6 +57,7 @@ impl BucketOptions {
             // Hadoop's connectors also adjust a size that the store would reject.
             part_bytes: properties.size(Setting::PartSize)?.map(|size| size.clamp(smallest_part, PART_BYTES_MAX)),
             parts_in_flight: properties.count(Setting::PartsInFlight)?,
+            copy_threshold: properties.size(Setting::CopyThreshold)?,
             credential_sources: sources.map_err(|reason| properties.invalid(Setting::Providers, &reason))?,
             profile: properties.text(Setting::Profile).map(str::to_owned),
             proxy: proxy(properties)?,
@@ -84,6 +87,11 @@ impl BucketOptions {
 
     pub(super) fn has_part_size(&self) -> bool {
         self.part_bytes.is_some()
+    }
+
+    /// Returns whether the mount has chosen this storage class.
+    pub(super) fn has_class(&self, class: &[u8]) -> bool {
+        self.storage_class.values().any(|chosen| chosen.as_bytes().eq_ignore_ascii_case(class))
     }
 
     pub(super) fn new_object_headers(&self) -> HeaderMap {

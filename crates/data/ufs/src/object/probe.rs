@@ -56,10 +56,10 @@ impl ObjectStore {
         Ok(quirks.union(self.bucket.quirks()))
     }
 
-    async fn put_probe(&self, key: &Key, content: &'static str) -> Result<Head, UfsError> {
-        let call =
-            part_of(content).attach(self.bucket.call(Verb::Write, Method::PUT, key).headers(&self.probe_headers()));
-        Box::pin(self.policy.run(Verb::Write, key, RequestCost::Metadata, || call.send())).await?;
+    pub(super) async fn put_probe(&self, key: &Key, content: impl Into<Bytes>) -> Result<Head, UfsError> {
+        let part = part_of(content);
+        let call = part.attach(self.bucket.call(Verb::Write, Method::PUT, key).headers(&self.probe_headers()));
+        Box::pin(self.policy.run(Verb::Write, key, RequestCost::Put(part.length), || call.send())).await?;
         let head = self.policy.once(Verb::Stat, key, self.bucket.head(Verb::Stat, key)).await?;
         head.ok_or_else(|| call.error(Failure::NotFound))
     }
@@ -97,13 +97,13 @@ impl ObjectStore {
     }
 
     /// The objects get no storage class, because an archived one could not be copied.
-    fn probe_headers(&self) -> HeaderMap {
+    pub(super) fn probe_headers(&self) -> HeaderMap {
         self.bucket.options.marker_headers()
     }
 }
 
-fn part_of(content: &'static str) -> Part {
+fn part_of(content: impl Into<Bytes>) -> Part {
     let mut buffer = PartBuffer::new(None);
-    buffer.fill_memory(&mut Bytes::from(content));
+    buffer.fill_memory(&mut content.into());
     buffer.take()
 }

@@ -1,7 +1,9 @@
 //! Builds and sends the requests to a bucket.
 
+use super::body::{buffer, buffer_within};
 use super::checksum::content_md5;
-use super::network::{Body, Chunks, buffer};
+use super::kept_headers::refuses_class;
+use super::network::{Body, Chunks};
 use super::transport::{content_length, text};
 use super::{Bucket, fail, fingerprint_of, xml};
 use crate::error::{Failure, UfsError, Verb};
@@ -10,8 +12,13 @@ use crate::percent;
 use crate::version::ObjectVersion;
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG, LAST_MODIFIED};
-use http::{Extensions, HeaderMap, HeaderName, Method, Request, Response};
+use http::{Extensions, HeaderMap, HeaderName, Method, Request, Response, StatusCode};
 use serde::de::DeserializeOwned;
+
+/// Ends the detail of a `BadRequest` that had this status.
+pub(super) const CONFLICT_NOTE: &str = " (HTTP status 409)";
+/// The largest document about one object, such as its tags.
+const SUBRESOURCE_BYTES_MAX: u64 = 256 << 10;
 
 /// A request that can be sent any number of times.
 #[derive(Clone)]
@@ -116,9 +123,35 @@ impl Call<'_> {
         self.header(CONTENT_TYPE, "application/xml").header(HeaderName::from_static("content-md5"), md5)
     }
 
-    /// Sends the request once and returns a successful response.
+    /// Sends the request and returns a successful response. It is repeated only without a storage class that the store
+    /// has refused.
     pub async fn send(&self) -> Result<Response<Bytes>, UfsError> {
-        self.receive(self.open().await?).await
+        match self.receive(self.open().await?).await {
+            Err(error) if refuses_class(&error) => Box::pin(self.send_without_kept_class(error)).await,
+            outcome => outcome,
+        }
+    }
+
+    /// Fails with `refusal` unless the request has a class, and the mount has not chosen it.
+    async fn send_without_kept_class(&self, refusal: UfsError) -> Result<Response<Bytes>, UfsError> {
+        let class_header = self.bucket.provider.header("storage-class");
+        let mut call = self.clone();
+        call.headers.retain(|(name, value)| *name != class_header || self.bucket.options.has_class(value));
+        if call.headers.len() == self.headers.len() {
+            return Err(refusal);
+        }
+        call.receive(call.open().await?).await
+    }
+
+    /// Requests a small document about an object, and returns the response whatever its status. Returns `None` if it is
+    /// too large, as it is when the store ignores the query and sends the object.
+    pub async fn get_subresource(&self) -> Result<Option<Response<Bytes>>, UfsError> {
+        let response = self.open().await?;
+        let received = match response.status().is_success() {
+            true => Box::pin(buffer_within(response, SUBRESOURCE_BYTES_MAX)).await,
+            false => Box::pin(buffer(response)).await.map(Some),
+        };
+        received.map_err(|failure| self.bucket.transport_error(self.verb, self.key, failure))
     }
 
     /// Sends the request once, and returns as soon as the response begins, whatever its status.
@@ -132,7 +165,11 @@ impl Call<'_> {
     /// Receives the rest of a response, and fails unless it reports success.
     pub async fn receive(&self, response: Response<Body>) -> Result<Response<Bytes>, UfsError> {
         let response = Box::pin(buffer(response)).await;
-        let response = response.map_err(|failure| self.bucket.transport_error(self.verb, self.key, failure))?;
+        self.check_status(response.map_err(|failure| self.bucket.transport_error(self.verb, self.key, failure))?)
+    }
+
+    /// Fails unless a response reports success.
+    pub fn check_status(&self, response: Response<Bytes>) -> Result<Response<Bytes>, UfsError> {
         // A copy or a completion can fail after the store has sent status 200.
         let refusal = xml::parse::<xml::Refusal>("Error", response.body()).ok();
         if response.status().is_success() && refusal.is_none() {
@@ -142,7 +179,13 @@ impl Call<'_> {
             message: String::from_utf8_lossy(response.body()).into_owned(),
             ..Default::default()
         });
-        Err(self.error(fail::classify_response(response.status().as_u16(), &refusal, &self.bucket.redactor)))
+        let mut failure = fail::classify_response(response.status().as_u16(), &refusal, &self.bucket.redactor);
+        if response.status() == StatusCode::CONFLICT
+            && let Failure::BadRequest { words } = &mut failure
+        {
+            words.push_str(CONFLICT_NOTE);
+        }
+        Err(self.error(failure))
     }
 
     /// Sends the request once and parses the response, whose root element must be `root`.

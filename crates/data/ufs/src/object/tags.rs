@@ -9,9 +9,20 @@ use crate::key::Key;
 use crate::layered::RequestCost;
 use crate::tags::{Tags, decode_tags};
 use http::Method;
+use http::header::ETAG;
 use quick_xml::escape::escape;
 
 pub(super) const NO_TAGS: &str = "this store has no object tags";
+pub(super) const IGNORED_QUERY: &str = "the store sent the object instead of its tags";
+
+/// The ways in which stores answer a request for tags.
+pub(super) enum TagResponse {
+    Tags(Tags),
+    /// Status 404 for an object that exists, and has no tags.
+    NoTagSet,
+    /// The object itself.
+    Ignored,
+}
 
 impl ObjectStore {
     /// Gives a new object the tags among the headers of the request that created it. A failure is only logged: the
@@ -27,14 +38,30 @@ impl ObjectStore {
 
 impl Bucket {
     pub(super) async fn tags(&self, verb: Verb, key: &Key) -> Result<Tags, UfsError> {
+        match self.request_tags(verb, key).await? {
+            TagResponse::Tags(tags) => Ok(tags),
+            TagResponse::NoTagSet => Ok(Tags::new()),
+            TagResponse::Ignored => Err(self.error(verb, key, Failure::Unsupported { words: IGNORED_QUERY.into() })),
+        }
+    }
+
+    pub(super) async fn request_tags(&self, verb: Verb, key: &Key) -> Result<TagResponse, UfsError> {
         let call = self.tagging_call(verb, Method::GET, key)?;
-        let response = call.send().await?;
+        let Some(response) = call.get_subresource().await? else { return Ok(TagResponse::Ignored) };
+        // The status is the same for a missing object. Some stores add a suffix to this code.
+        if xml::parse::<xml::Refusal>("Error", response.body()).is_ok_and(|it| it.code.starts_with("NoSuchTagSet")) {
+            return Ok(TagResponse::NoTagSet);
+        }
+        let response = call.check_status(response)?;
         // Ceph sends no root element for an object whose tags it has dropped.
         if response.body().is_empty() || response.body().ends_with(b"?>") {
-            return Ok(Tags::new());
+            return Ok(TagResponse::Tags(Tags::new()));
         }
-        let tagging: xml::Tagging = call.parse(self.tags_element(), &response)?;
-        Ok(tagging.tag_set.tags.into_iter().map(|tag| (tag.key, tag.value)).collect())
+        let tagging: xml::Tagging = match call.parse(self.tags_element(), &response) {
+            Err(_) if response.headers().contains_key(ETAG) => return Ok(TagResponse::Ignored),
+            parsed => parsed?,
+        };
+        Ok(TagResponse::Tags(tagging.tag_set.tags.into_iter().map(|tag| (tag.key, tag.value)).collect()))
     }
 
     pub(super) async fn set_tags(&self, key: &Key, tags: &Tags) -> Result<(), UfsError> {

@@ -31,6 +31,7 @@ use types::{Fingerprint, Quirk};
 const SPILLED_PARTS_MAX: usize = 4;
 /// Up to this length, computing an MD5 takes less time than a HEAD request.
 const MD5_BYTES_MAX: u64 = 1 << 20;
+const VOIDED: &str = "a concurrent request on this key voided the upload; write the file again";
 
 pub(super) struct ObjectWriter {
     store: ObjectStore,
@@ -195,7 +196,7 @@ impl ObjectWriter {
         }
     }
 
-    async fn finish_single(&mut self) -> Result<ObjectInfo, UfsError> {
+    async fn finish_single(&mut self) -> Result<ObjectVersion, UfsError> {
         self.wait_for_single_put().await;
         let slot = self.slot.take();
         let is_checked = AtomicBool::new(self.add_storage_headers().await?);
@@ -232,7 +233,7 @@ impl ObjectWriter {
     }
 
     /// Describes the new object if the response to its PUT repeats a checksum of the bytes sent.
-    async fn confirmed_by(&self, response: &HeaderMap, part: &Part) -> Option<ObjectInfo> {
+    async fn confirmed_by(&self, response: &HeaderMap, part: &Part) -> Option<ObjectVersion> {
         let tag = text(response, &ETAG).map(bare_tag).filter(|tag| !tag.is_empty())?;
         let is_intact = match (crc64_of(response), crc32c_of(response)) {
             (Some(crc), _) => crc == part.crc64,
@@ -249,7 +250,7 @@ impl ObjectWriter {
             fingerprint: Some(Fingerprint::Etag(tag)),
             version_id: None,
         };
-        is_intact.then(|| info(self.key.clone(), &version))
+        is_intact.then_some(version)
     }
 
     async fn finish_parts(&mut self) -> Result<(), UfsError> {
@@ -259,7 +260,8 @@ impl ObjectWriter {
         self.upload.as_mut().expect("a part was started").drain_to(0).await
     }
 
-    async fn finish_multipart(&mut self) -> Result<ObjectInfo, UfsError> {
+    /// Sends the last part, and completes the upload. Fails with [`is_voided`] if a new upload may succeed.
+    pub async fn finish_multipart(&mut self) -> Result<ObjectVersion, UfsError> {
         self.finish_parts().await?;
         let upload = self.upload.as_ref().expect("a part was started");
         // The lookup covers stores that ignore the condition of a completion.
@@ -281,8 +283,7 @@ impl ObjectWriter {
             // The upload can never be completed now. Sending the data again helps only if the condition still holds.
             Err(error) if is_conflict(&error) && !upload.is_borrowed() => {
                 self.store.policy.run(Verb::Write, &self.key, RequestCost::Metadata, || self.check_condition()).await?;
-                let words = "a concurrent request on this key voided the upload; write the file again".to_owned();
-                Err(self.error(Failure::Busy { words }))
+                Err(self.error(Failure::Busy { words: VOIDED.into() }))
             }
             Err(error) if error.is_not_found() && self.may_be_complete => {
                 let unknown = error.clone().with_unknown_outcome();
@@ -301,7 +302,7 @@ impl ObjectWriter {
         &self,
         error: UfsError,
         content_tag: impl Future<Output = Option<String>>,
-    ) -> Result<ObjectInfo, UfsError> {
+    ) -> Result<ObjectVersion, UfsError> {
         if !matches!(error.failure(), Failure::OutcomeUnknown { .. }) {
             return Err(error);
         }
@@ -319,7 +320,7 @@ impl ObjectWriter {
             return Err(error);
         }
         self.restore_tags(&headers).await;
-        Ok(info(self.key.clone(), &version))
+        Ok(version)
     }
 
     /// Returns whether `version` is new, and ends with the bytes that this writer sent. Reads them back.
@@ -339,18 +340,6 @@ impl ObjectWriter {
             && Box::pin(sent.are_in(&self.store, &self.key, version)).await == Ok(true)
     }
 
-    /// Starts the upload with copies of these ranges of `source`.
-    async fn copy_parts(&mut self, source: &ObjectVersion, ranges: Vec<Range<u64>>) -> Result<(), UfsError> {
-        self.add_storage_headers().await?;
-        let begin =
-            Multipart::begin(&self.store, Verb::Write, &self.key, self.headers.clone(), self.options.log.clone());
-        let upload = self.upload.insert(begin.await?);
-        for range in ranges {
-            upload.add_part(|target, number| copy::copy_part(target, number, source.clone(), range)).await?;
-        }
-        upload.drain_to(0).await
-    }
-
     /// Appends the few bytes of `source` that follow its copied parts.
     async fn append_remainder(&mut self, source: &ObjectVersion) -> Result<(), UfsError> {
         let ObjectStore { bucket, policy } = &self.store;
@@ -365,7 +354,7 @@ impl ObjectWriter {
     }
 
     /// Checks the stored object against the bytes sent. `tag` is the ETag with which the store acknowledged it.
-    async fn verify(&self, tag: Option<String>) -> Result<ObjectInfo, UfsError> {
+    async fn verify(&self, tag: Option<String>) -> Result<ObjectVersion, UfsError> {
         let ObjectStore { bucket, policy } = &self.store;
         let key = &self.key;
         let length = self.length;
@@ -374,11 +363,11 @@ impl ObjectWriter {
         let Some(head) = head.map_err(crate::layered::mark_unknown_if_no_response)? else {
             return contradiction("it acknowledged the write, but the object does not exist".into());
         };
-        let found = info(key.clone(), &head.version);
+        let found = head.version;
         let written = tag.filter(|tag| !tag.is_empty()).map(Fingerprint::Etag);
         if written.is_some() && found.fingerprint != written {
             // Another writer has already replaced the object.
-            return Ok(ObjectInfo { length, mtime_ns: None, fingerprint: written, ..found });
+            return Ok(ObjectVersion { length, mtime_ns: None, fingerprint: written, version_id: None, ..found });
         }
         if found.length != length {
             return contradiction(format!("{length} bytes were written, but the object has {}", found.length));
@@ -415,6 +404,11 @@ impl ObjectWriter {
     fn error(&self, failure: Failure) -> UfsError {
         self.store.bucket.error(Verb::Write, &self.key, failure)
     }
+}
+
+/// Returns whether a completion lost a race, although its condition still holds.
+pub(super) fn is_voided(error: &UfsError) -> bool {
+    matches!(error.failure(), Failure::Busy { words } if words == VOIDED)
 }
 
 /// The checksum that protects a part in transit.
@@ -466,7 +460,7 @@ impl Writer for ObjectWriter {
         if !is_empty
             || length < COPIED_PREFIX_BYTES_MIN
             || header_tag(&expected).is_none()
-            || self.store.bucket.has(Quirk::NoPartCopy)
+            || self.store.bucket.refuses_parts(length)
         {
             return Ok(false);
         }
@@ -482,13 +476,13 @@ impl Writer for ObjectWriter {
             false => copy::equal_prefix_parts(self.initial_part_bytes, length).collect(),
         };
         let last = ranges.last().expect("a prefix has a part").clone();
-        match self.copy_parts(&source, ranges).await {
-            Err(error) if error.is_unsupported() => {
-                self.abort().await.ok(); // a failed abort is retried in the background
-                self.is_usable = true;
-                return Ok(false);
-            }
-            copied => copied?,
+        self.add_storage_headers().await?;
+        let begin =
+            Multipart::begin(&self.store, Verb::Write, &self.key, self.headers.clone(), self.options.log.clone());
+        self.upload = self.store.bucket.copy_ranges(Box::pin(begin), &source, ranges).await?;
+        if self.upload.is_none() {
+            self.is_usable = true;
+            return Ok(false);
         }
         if !is_uneven {
             self.initial_part_bytes = last.end - last.start;
@@ -539,7 +533,9 @@ impl Writer for ObjectWriter {
 
     async fn finish(&mut self) -> Result<ObjectInfo, UfsError> {
         self.begin_call()?;
-        if self.upload.is_some() { self.finish_multipart().await } else { self.finish_single().await }
+        let written = if self.upload.is_some() { self.finish_multipart().await } else { self.finish_single().await };
+        self.store.bucket.part_refusal.record_plain_form(&self.key, written.is_ok());
+        Ok(info(self.key.clone(), &written?))
     }
 
     async fn abort(&mut self) -> Result<(), UfsError> {

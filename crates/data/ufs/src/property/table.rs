@@ -27,6 +27,7 @@ pub(crate) enum Setting {
     StorageClass,
     PartSize,
     PartsInFlight,
+    CopyThreshold,
     ProxyHost,
     ProxyPort,
     ProxyUser,
@@ -71,6 +72,7 @@ const fn row(scheme: Scheme, setting: Setting, name: &'static str, meaning: &'st
 
 pub(crate) const S3_PROFILE: &str = "goosefs.underfs.s3.profile";
 pub(super) const AZURE_ACCOUNT: &str = "goosefs.underfs.azure.account";
+const COPY_THRESHOLD: &str = "Size from which copies use parallel parts. Default: 128MB, except on Ceph.";
 
 /// If several names of one setting are given, the first in this table wins.
 pub(super) const PROPERTIES: &[Property] = &[
@@ -138,6 +140,7 @@ pub(super) const PROPERTIES: &[Property] = &[
     row(S3, Setting::PartSize, "fs.s3a.multipart.size", "Initial size of upload parts. Default: 8MB."),
     row(S3, Setting::PartSize, "goosefs.underfs.s3.streaming.upload.partition.size", "Alias of fs.s3a.multipart.size."),
     row(S3, Setting::PartsInFlight, "fs.s3a.fast.upload.active.blocks", "Concurrent parts per upload or copy."),
+    row(S3, Setting::CopyThreshold, "goosefs.underfs.s3.copy.multipart.threshold", COPY_THRESHOLD),
     row(S3, Setting::ProxyHost, "goosefs.underfs.s3.proxy.host", "Host of an HTTP proxy."),
     row(S3, Setting::ProxyHost, "fs.s3a.proxy.host", "Alias of goosefs.underfs.s3.proxy.host."),
     row(S3, Setting::ProxyPort, "goosefs.underfs.s3.proxy.port", "Port of the proxy."),
@@ -175,6 +178,7 @@ pub(super) const PROPERTIES: &[Property] = &[
     row(Cos, Setting::StorageClass, "fs.cosn.storage.class", "Storage class of new objects."),
     row(Cos, Setting::PartSize, "fs.cosn.upload.part.size", "Initial size of upload parts. Default: 8MB."),
     row(Cos, Setting::PartsInFlight, "fs.cosn.upload_thread_pool", "Concurrent parts per upload or copy."),
+    row(Cos, Setting::CopyThreshold, "goosefs.underfs.cos.copy.multipart.threshold", COPY_THRESHOLD),
     row(Cos, Setting::ProxyHost, "fs.cosn.http.proxy.ip", "Host of an HTTP proxy."),
     row(Cos, Setting::ProxyPort, "fs.cosn.http.proxy.port", "Port of the proxy."),
     row(Cos, Setting::ProxyUser, "fs.cosn.http.proxy.username", "User name for the proxy."),
@@ -212,6 +216,7 @@ pub(super) const PROPERTIES: &[Property] = &[
     row(Oss, Setting::EncryptionKey, "fs.oss.server-side-encryption-key-id", "KMS key id."),
     row(Oss, Setting::PartSize, "fs.oss.multipart.upload.size", "Initial size of upload parts. Default: 8MB."),
     row(Oss, Setting::PartsInFlight, "fs.oss.upload.active.blocks", "Concurrent parts per upload or copy."),
+    row(Oss, Setting::CopyThreshold, "fs.oss.copy.multipart.threshold", COPY_THRESHOLD),
     row(Oss, Setting::ProxyHost, "fs.oss.proxy.host", "Host of an HTTP proxy."),
     row(Oss, Setting::ProxyPort, "fs.oss.proxy.port", "Port of the proxy."),
     row(Oss, Setting::ProxyUser, "fs.oss.proxy.username", "User name for the proxy."),

@@ -14,6 +14,9 @@ use http::header::LAST_MODIFIED;
 use std::time::Duration;
 use types::{Backoff, Fingerprint};
 
+/// Azure reads the source of a block like a client, so the account's firewall or its policy on SAS tokens may refuse it.
+/// The error then has the status of that refusal, and this code.
+pub(in crate::object) const UNREADABLE_SOURCE_CODE: &str = "CannotVerifyCopySource";
 const COPY_ID: &str = "x-ms-copy-id";
 const COPY_STATUS: &str = "x-ms-copy-status";
 const POLL_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
@@ -54,6 +57,9 @@ async fn wait_for_copy(store: &ObjectStore, call: &Call<'_>, id: &str) -> Result
         };
         let current = field(&head.headers, "x-ms-copy-progress");
         stalled_polls = if current == progress { stalled_polls + 1 } else { 0 };
+        if stalled_polls == 0 {
+            store.bucket.copy_progress.record_part(call.key);
+        }
         current.clone_into(&mut progress);
         match field(&head.headers, COPY_STATUS) {
             "success" => return Ok(head.version),
@@ -69,18 +75,6 @@ async fn wait_for_copy(store: &ObjectStore, call: &Call<'_>, id: &str) -> Result
             }
         }
     }
-}
-
-/// Sends Put Block From URL for `length` bytes. Fails as `Unsupported` if the caller should send the bytes instead.
-pub(in crate::object) async fn copy_block(store: &ObjectStore, call: &Call<'_>, length: u64) -> Result<(), UfsError> {
-    let copied = store.policy.run(Verb::Copy, call.key, RequestCost::Copy(length), || call.send()).await;
-    copied.map(drop).map_err(|error| match error.failure() {
-        // Azure reads the source like a client, so the account's firewall or its policy on SAS tokens may refuse it.
-        Failure::Refused { words } | Failure::BadRequest { words } => {
-            call.error(Failure::Unsupported { words: words.clone() })
-        }
-        _ => error,
-    })
 }
 
 fn field<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {

@@ -1,13 +1,13 @@
 //! Copies as S3's CopyObject makes them. Unlike the target of a rename, the copy is a new object: it gets the mount's
 //! encryption and storage class, and may get other headers and tags.
 
-use super::{CopyJob, copy_part, head, head_of_version, streamed, with_source};
+use super::form::{PartsFor, PlannedUpload};
+use super::{CopyJob, head, head_of_version, streamed, with_source};
 use crate::error::{Failure, UfsError, Verb};
 use crate::headers::CONTENT_HEADERS;
 use crate::key::Key;
 use crate::layered::RequestCost;
 use crate::object::condition::Mutation;
-use crate::object::multipart::{Multipart, part_bytes};
 use crate::object::provider::{Protocol, Provider, may_drop_tags};
 use crate::object::write::ObjectWriter;
 use crate::object::{ObjectStore, azure, bare_tag, info, xml};
@@ -85,47 +85,43 @@ impl ObjectStore {
                 repeats_tags: false,
             }));
         }
-        // More stores enforce a condition on the completion of an upload than on a copy.
-        let is_single =
-            source.length == 0 || (self.bucket.copies_in_one_request(&job.source) && condition == Condition::Any);
-        if is_single && !is_blob {
-            // MinIO drops this header unless the request repeats it.
-            if !directives.replaces_headers && job.source.headers.contains_key("expires") {
-                headers.extend(job.metadata_headers());
-                directives.replaces_headers = true;
+        let purpose = match condition {
+            _ if is_blob => PartsFor::Headers,
+            Condition::Any => PartsFor::Speed,
+            Condition::Absent | Condition::Is(_) => PartsFor::Condition,
+        };
+        let keeps_tags = directives.tagging.is_none() && (!is_blob || job.reports_tags());
+        let mut plan = PlannedUpload { purpose, headers: headers.clone(), keeps_tags, log: options.log.clone() };
+        if !directives.replaces_headers {
+            plan.headers.extend(job.metadata_headers());
+        }
+        if let Some(upload) = Box::pin(job.upload_with_parts(plan)).await? {
+            // A store that ignores the condition on each part could have mixed two versions of the source.
+            if !is_blob {
+                head_of_version(self, source).await?;
             }
-            let changes_tags = directives.tagging.is_some() || (directives.replaces_headers && job.reports_tags());
-            let repeats_tags = changes_tags && may_drop_tags(&job.source.headers);
-            if repeats_tags && directives.tagging.is_none() {
-                headers.extend(job.tagging_header().await?);
-            }
-            headers.extend(directive_headers(&directives, self.bucket.provider));
-            let (store, source, to) = (self.clone(), source.clone(), to.clone());
-            return Ok(Box::new(SingleCopy { store, source, to, headers, condition: condition.clone(), repeats_tags }));
+            return Ok(Box::new(ObjectWriter::completing(self, to, options, upload, source.length, false)));
         }
 
-        if !directives.replaces_headers {
+        // MinIO drops this header unless the request repeats it.
+        if !directives.replaces_headers && job.source.headers.contains_key("expires") {
             headers.extend(job.metadata_headers());
+            directives.replaces_headers = true;
         }
-        if directives.tagging.is_none() && (!is_blob || job.reports_tags()) {
-            match job.tagging_header().await {
-                Err(error) if matches!(error.failure(), Failure::Unsupported { .. }) => {}
-                Err(error) if matches!(error.failure(), Failure::Refused { .. }) && !job.reports_tags() => {}
-                tags => headers.extend(tags?),
-            }
+        let changes_tags = directives.tagging.is_some() || (directives.replaces_headers && job.reports_tags());
+        let repeats_tags = changes_tags && may_drop_tags(&job.source.headers);
+        if repeats_tags && directives.tagging.is_none() {
+            headers.extend(job.tagging_header().await?);
         }
-        let mut upload = Multipart::begin(self, Verb::Copy, to, headers, options.log.clone()).await?;
-        let size = part_bytes(self.bucket.copy_part_bytes(), Some(source.length), 0);
-        for index in 0..source.length.div_ceil(size) {
-            let range = index * size..source.length.min((index + 1) * size);
-            upload.add_part(|target, number| copy_part(target, number, source.clone(), range)).await?;
-        }
-        upload.drain_to(0).await?;
-        // A store that ignores the condition on each part could have mixed two versions of the source.
-        if !is_blob {
-            head_of_version(self, source).await?;
-        }
-        Ok(Box::new(ObjectWriter::completing(self, to, options, upload, source.length, false)))
+        headers.extend(directive_headers(&directives, self.bucket.provider));
+        Ok(Box::new(SingleCopy {
+            store: self.clone(),
+            source: source.clone(),
+            to: to.clone(),
+            headers,
+            condition: condition.clone(),
+            repeats_tags,
+        }))
     }
 }
 
@@ -170,7 +166,9 @@ impl Writer for SingleCopy {
             store.bucket.check_condition(to, condition).await?;
             call.parse::<xml::Stored>("CopyObjectResult", &call.send_if(Mutation::Copy, condition).await?)
         };
-        let stored = store.policy.publish(Verb::Copy, to, RequestCost::Copy(source.length), send).await?;
+        let stored = store.policy.publish(Verb::Copy, to, RequestCost::Copy(source.length), send).await;
+        store.bucket.part_refusal.record_plain_form(to, stored.is_ok());
+        let stored = stored?;
         if *repeats_tags {
             store.repeat_tags(to, headers).await;
         }

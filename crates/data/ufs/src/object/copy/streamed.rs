@@ -65,6 +65,7 @@ impl CopyJob<'_> {
             let range = index * RANGE_BYTES..source.length.min((index + 1) * RANGE_BYTES);
             let bytes = read_range(self.store, source, range).await?;
             writer.write(bytes).await?;
+            self.store.bucket.copy_progress.record_part(self.to);
         }
         let fingerprint = writer.finish().await?.fingerprint;
         let key = self.to.to_string();

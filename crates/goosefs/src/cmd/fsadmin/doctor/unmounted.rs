@@ -12,7 +12,7 @@ use std::ops::Range;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
-use ufs::{Key, ObjectInfo, StoreTarget, UfsError, UnderStore};
+use ufs::{Fallback, Key, ObjectInfo, StoreTarget, UfsError, UnderStore};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(25);
 const LATENCY_SAMPLES: usize = 5;
@@ -36,6 +36,12 @@ impl Checks {
         self.0.push(Check { name, outcome });
     }
 
+    /// Replaces the fallbacks of an earlier call, because the checks of writing find more than those of reading.
+    fn set_fallbacks(&mut self, text: String) {
+        self.0.retain(|check| check.name != "fallbacks");
+        self.add("fallbacks", Ok(text));
+    }
+
     fn have_passed(&self) -> bool {
         self.0.iter().all(|check| check.outcome.is_ok())
     }
@@ -53,7 +59,8 @@ pub async fn run(uri: &str, options: StoreOptions, may_write: bool, json: bool) 
     let mut checks = Checks::default();
     Box::pin(check_reading(&target, &mut checks)).await?;
     if may_write && checks.have_passed() {
-        checks.add("writing", Box::pin(check_writing(uri, &target)).await);
+        let outcome = Box::pin(check_writing(uri, &target, &mut checks)).await;
+        checks.add("writing", outcome);
     }
     if json {
         let document = |check: &Check| (check.name, json!({ "problem": check.outcome.is_err(), "text": check.text() }));
@@ -110,6 +117,13 @@ async fn check_reading(target: &StoreTarget, checks: &mut Checks) -> anyhow::Res
             let latency = output::micros(u64::try_from(latency.as_micros())?);
             checks.add("latency", Ok(format!("{latency} to the first byte, the median of {LATENCY_SAMPLES} reads")));
             checks.add("throughput", measure_throughput(&*store, &files).await);
+            if let Some(bucket) = store.as_object_store() {
+                // Reading works without these requests, so their failure is no problem of the store.
+                checks.set_fallbacks(match within_timeout(bucket.read_fallbacks(&file.key)).await {
+                    Ok(fallbacks) => fallbacks_text(&fallbacks, "none that reading reveals"),
+                    Err(error) => format!("not checked: {}", types::sentence(error.as_ref())),
+                });
+            }
         }
         Err(error) => checks.add("reading", Err(error)),
     }
@@ -155,9 +169,16 @@ fn ranges_of(file: &ObjectInfo) -> impl Iterator<Item = (&Key, Range<u64>)> {
     starts.map(|start| (&file.key, start..file.length.min(start + RANGE_BYTES)))
 }
 
-async fn check_writing(uri: &str, target: &StoreTarget) -> anyhow::Result<String> {
+fn fallbacks_text(fallbacks: &[Fallback], if_none: &str) -> String {
+    if fallbacks.is_empty() { if_none.to_owned() } else { ufs_tests::describe_fallbacks(fallbacks).join("; ") }
+}
+
+async fn check_writing(uri: &str, target: &StoreTarget, checks: &mut Checks) -> anyhow::Result<String> {
     let report = ufs_tests::run_suite(target).await?;
     report.ending?;
+    if let Some(fallbacks) = &report.fallbacks {
+        checks.set_fallbacks(fallbacks_text(fallbacks, "none"));
+    }
     let count = report.results.len();
     let command = format!("`goosefs runUfsTests --path {}` with the same store options", types::shell_word(uri));
     let failures: Vec<_> =
