@@ -252,6 +252,11 @@ impl BlockRead {
         if !continues && self.end_offset - spec.offset <= RANGE_BYTES {
             return;
         }
+        // A stream from the start of a file usually reads all of it. Other reads get no head start, so that their waste
+        // does not depend on a measured time, which a busy host inflates.
+        if continues && is_stream && self.block_range.start + spec.offset < RANGE_BYTES {
+            window.update_head_start();
+        }
         let limit = if continues { reads.prefetch_limit(file, spec.block) } else { request_end };
         let admitted = if spec.is_load || self.lease.is_some() { Some(true) } else { self.admitted };
         let should_cache = |block| {

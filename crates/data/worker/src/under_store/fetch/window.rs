@@ -6,6 +6,9 @@
 //! parked, and the request that starts at that offset resumes it. A read at any other offset starts
 //! with an empty window, and an abandoned window cancels its fetches.
 //!
+//! Each step of that growth costs a round trip. On a late store, a stream from the start of a file
+//! therefore gets a head start, which follows the measured latency and rate.
+//!
 //! The number of ranges follows the rate that the store's [`Flow`] measures. It rises above its initial
 //! value only for a reader that waits for the store, so a slow reader holds no more than it can use.
 //!
@@ -35,6 +38,10 @@ pub const RANGE_BYTES: u64 = 4 << 20;
 const START_BYTES: u64 = 2 << 20;
 /// Window size as a multiple of the bytes read.
 const GROWTH: u64 = 4;
+/// A store that answers sooner gives no head start, because the steps of a ramp cost its readers little time.
+const LATE_LATENCY: Duration = Duration::from_millis(150);
+/// A head start has the bytes that one connection moves in this many response times.
+const HEAD_START_LATENCIES: f64 = 2.0;
 /// The window is this many times smaller while too much prefetched data goes unread.
 const WASTE_PENALTY: u64 = 8;
 /// Maximum memory held by a range that is written to the cache as it arrives.
@@ -80,6 +87,8 @@ pub struct Window {
     file: Arc<ResolvedFile>,
     position: u64,
     read_bytes: u64,
+    /// The window is at least as large as if this many bytes had been read.
+    head_start_bytes: u64,
     /// See [`Window::spans_reads`].
     spans_reads: bool,
     /// Everything between the position and this offset is cached or being fetched.
@@ -190,6 +199,7 @@ impl Window {
             file,
             position,
             read_bytes,
+            head_start_bytes: 0,
             spans_reads: false,
             frontier: position,
             ranges: VecDeque::new(),
@@ -223,6 +233,11 @@ impl Window {
 
     fn current(&self) -> Option<&Prefetched> {
         self.ranges.front().filter(|range| range.bytes.contains(&self.position))
+    }
+
+    /// Gives the reader the head start that the latest measurements of its store call for.
+    pub fn update_head_start(&mut self) {
+        self.head_start_bytes = head_start_bytes(self.downloads.latency(), self.downloads.connection_bytes_per_s());
     }
 
     /// Records that the reader itself fetches everything up to `offset`.
@@ -289,13 +304,15 @@ impl Window {
         }
     }
 
-    /// Returns how far ahead of the position the bytes read so far justify a range.
+    /// Returns how far ahead of the position the bytes read so far, or the head start, justify a range.
     fn earned_bytes(&self) -> u64 {
-        if self.read_bytes < START_BYTES.min(2 * self.file.block_bytes) {
+        let is_overdrawn = self.store.prefetch_budget().is_overdrawn();
+        let credited_bytes = if is_overdrawn { self.read_bytes } else { self.read_bytes.max(self.head_start_bytes) };
+        if credited_bytes < START_BYTES.min(2 * self.file.block_bytes) {
             return 0;
         }
-        let penalty = if self.store.prefetch_budget().is_overdrawn() { WASTE_PENALTY } else { 1 };
-        self.read_bytes * GROWTH / penalty
+        let penalty = if is_overdrawn { WASTE_PENALTY } else { 1 };
+        credited_bytes * GROWTH / penalty
     }
 
     /// Counts the ranges of the window, and the one that the reader fetches on demand.
@@ -341,6 +358,17 @@ impl Drop for Window {
             );
         }
     }
+}
+
+/// Returns the head start for a store with this response time and this rate per connection.
+///
+/// If the reader stops early, the bytes that it has wasted occupy the link for a few response times. That is also what
+/// a ramp would cost a reader that continues.
+fn head_start_bytes(latency: Duration, bytes_per_s: f64) -> u64 {
+    if latency < LATE_LATENCY {
+        return 0;
+    }
+    (HEAD_START_LATENCIES * latency.as_secs_f64() * bytes_per_s) as u64
 }
 
 #[cfg(test)]

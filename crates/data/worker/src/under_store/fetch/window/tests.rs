@@ -1,6 +1,6 @@
 //! Request counts and concurrency of sequential reads. Stalled requests make concurrency observable.
 
-use super::RANGE_BYTES;
+use super::{RANGE_BYTES, START_BYTES, head_start_bytes};
 use crate::config::WorkerConfig;
 use crate::read::{BlockRead, ReadSpec};
 use crate::worker::assembly::tests::Parts;
@@ -10,6 +10,8 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use testkit::data::Data;
 use testkit::eventually_async;
+use testkit::proxy::Network;
+use tokio::time::Instant;
 use types::Principal;
 use ufs::Verb;
 use ufs::fault::{Fault, Faulty, Rule};
@@ -17,6 +19,8 @@ use ufs::fault::{Fault, Faulty, Rule};
 const MIB: u64 = 1 << 20;
 const LENGTH: u64 = 48 * MIB + 5;
 const TIMEOUT: Duration = Duration::from_secs(30);
+const QUICK: Duration = Duration::from_millis(100);
+const LATE: Duration = Duration::from_secs(3);
 static CONTENT: LazyLock<Bytes> = LazyLock::new(|| Data::new(1).bytes(0, size(LENGTH)));
 
 fn size(bytes: u64) -> usize {
@@ -34,6 +38,15 @@ impl ColdFile {
     async fn new(block_bytes: u64, served_count: u64, edit: impl FnOnce(&mut WorkerConfig)) -> ColdFile {
         let stall = Fault::Delay(Duration::from_secs(3600));
         let rule = Rule { from: served_count.saturating_add(1), ..Rule::always(Verb::Read, stall) };
+        ColdFile::with_rule(block_bytes, rule, edit).await
+    }
+
+    /// The file has one block, and the store answers each read after `latency`.
+    async fn with_latency(latency: Duration) -> ColdFile {
+        ColdFile::with_rule(64 * MIB, Rule::always(Verb::Read, Fault::Delay(latency)), |_| {}).await
+    }
+
+    async fn with_rule(block_bytes: u64, rule: Rule, edit: impl FnOnce(&mut WorkerConfig)) -> ColdFile {
         let parts = Parts::with(edit, move |under| Arc::new(Faulty::new(under, 1, vec![rule.clone()])));
         parts.master.state.lock().sole_worker = true;
         parts.object(1, &CONTENT, block_bytes).await;
@@ -53,6 +66,19 @@ impl ColdFile {
             at += data.len();
         }
         read
+    }
+
+    /// Reads like a mount: one positioned read at `offset`, and then `streamed_bytes` of a stream.
+    async fn read_like_a_mount(&self, offset: u64, streamed_bytes: u64) -> BlockRead {
+        let length = MIB / 4;
+        self.read(ReadSpec { offset, length: Some(length), positioned: true, ..stream(0) }, length).await;
+        self.read(ReadSpec { offset: offset + length, ..stream(0) }, streamed_bytes).await
+    }
+
+    /// Waits until all fetches have ended, and returns the bytes that they have received.
+    async fn fetched_bytes(&self) -> u64 {
+        self.expect_in_flight(0).await;
+        self.parts.metrics.fetch_bytes.get()
     }
 
     async fn expect_in_flight(&self, count: i64) {
@@ -150,4 +176,63 @@ async fn one_of_several_workers_fetches_only_its_own_blocks_and_needs_no_second_
     assert_eq!(file.parts.metrics.fetch_bytes.get(), 16 * MIB);
     let _read = file.read(stream(2), 1).await;
     eventually_async(TIMEOUT, || async { file.parts.metrics.fetches.get() == 8 }).await;
+}
+
+/// Returns the serial requests that fit the time since `started`. The clock must be paused.
+fn round_trips(started: Instant, latency: Duration) -> u128 {
+    started.elapsed().as_millis() / latency.as_millis()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_whole_file_takes_two_round_trips_to_a_late_store() {
+    for (latency, expected) in [(LATE, 2..=2), (QUICK, 4..=5)] {
+        let file = ColdFile::with_latency(latency).await;
+        let started = Instant::now();
+        file.read_like_a_mount(0, LENGTH).await;
+        let count = round_trips(started, latency);
+        assert!(expected.contains(&count), "{count} round trips of {latency:?}");
+        assert_eq!(file.fetched_bytes().await, LENGTH);
+        assert_eq!(file.parts.metrics.fetches.get(), 14);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_that_ends_early_waits_for_one_round_trip_and_cancels_its_head_start() {
+    for latency in [LATE, QUICK] {
+        let file = ColdFile::with_latency(latency).await;
+        let started = Instant::now();
+        file.read_like_a_mount(0, MIB / 4).await;
+        assert_eq!(round_trips(started, latency), 1);
+        // The file's last range is so short that it is not cancelled.
+        assert!(file.fetched_bytes().await <= MIB + LENGTH % RANGE_BYTES);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_stream_from_the_start_of_a_file_on_a_late_store_gets_a_head_start() {
+    for (latency, offset, has_head_start) in [(LATE, 0, true), (QUICK, 0, false), (LATE, 8 * MIB, false)] {
+        let file = ColdFile::with_latency(latency).await;
+        let _read = file.read_like_a_mount(offset, MIB).await;
+        let fetched_bytes = file.fetched_bytes().await;
+        assert_eq!(fetched_bytes, if has_head_start { LENGTH } else { RANGE_BYTES }, "at {offset} after {latency:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_overdrawn_budget_allows_no_head_start() {
+    let file = ColdFile::with_latency(LATE).await;
+    file.parts.store.prefetch_budget().charge(block(2, 0), 64 * MIB, 0..1024);
+    let _read = file.read_like_a_mount(0, MIB).await;
+    assert_eq!(file.parts.metrics.fetches.get(), 2);
+}
+
+#[test]
+fn a_head_start_needs_a_late_store_and_a_fast_link() {
+    for network in [Network::STANDARD, Network::OFFICE, Network::WIDE, Network::TAIL, Network::THROTTLED] {
+        let bytes_per_s = network.connection_bytes_per_s.or(network.link_bytes_per_s).expect("it has a limit");
+        assert_eq!(head_start_bytes(network.latency, bytes_per_s as f64), 0, "{network:?}");
+    }
+    let latency = Duration::from_millis(200);
+    assert!(head_start_bytes(latency, 100e6 / 8.0) >= START_BYTES);
+    assert!(head_start_bytes(latency, 10e6 / 8.0) < START_BYTES);
 }
