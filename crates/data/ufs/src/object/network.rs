@@ -9,6 +9,7 @@ mod sending;
 mod socket;
 mod trust;
 
+pub(super) use super::body::buffer;
 pub(super) use trust::{Bundle, read_bundle};
 
 use super::fail::{unreachable, with_causes};
@@ -60,14 +61,6 @@ pub trait Transport: Send + Sync {
 
 pub(super) fn body_of(bytes: Bytes) -> Body {
     stream::iter([Ok(bytes)]).boxed()
-}
-
-/// Receives the whole body of a response.
-pub(super) async fn buffer(response: Response<Body>) -> Result<Response<Bytes>, Failure> {
-    let (parts, body) = response.into_parts();
-    let mut chunks: Vec<Bytes> = body.try_collect().await?;
-    let bytes = if chunks.len() == 1 { chunks.remove(0) } else { chunks.concat().into() };
-    Ok(Response::from_parts(parts, bytes))
 }
 
 /// Creates the client for the bucket at `url`. Fails if `url` needs TLS and the host has no CA certificates.
