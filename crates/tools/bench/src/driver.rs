@@ -67,6 +67,9 @@ pub struct BenchClient {
     /// URL of the S3 server; the credentials are AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
     #[arg(long)]
     endpoint: Option<String>,
+    /// Read the files of a directory with O_DIRECT, so that the page cache serves nothing
+    #[arg(long)]
+    direct: bool,
 }
 
 fn write_type(name: &str) -> Result<WriteType> {
@@ -84,7 +87,7 @@ impl BenchClient {
             let _context = runtime.enter();
             serve(&runtime, &pattern, vec![s3::Bucket::open(&self.target, endpoint)?])
         } else {
-            serve(&runtime, &pattern, vec![posix::Directory(self.target)])
+            serve(&runtime, &pattern, vec![posix::Directory { root: self.target, is_direct: self.direct }])
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The helper processes of the benchmark harness in `tests/python/bench`. Not shipped.
 
 mod driver;
+mod floor;
 mod parts;
 mod remote_store;
 mod spark_demo;
@@ -19,6 +20,8 @@ enum Command {
     LoadGenerator(driver::BenchClient),
     Baseline(baseline::BaselineServer),
     RemoteStore(remote_store::RemoteStore),
+    StaticServer(floor::StaticServer),
+    MemoryMount(floor::MemoryMount),
     SparkDemo(spark_demo::SparkDemo),
 }
 
@@ -28,6 +31,8 @@ fn main() -> ExitCode {
         Command::LoadGenerator(generator) => generator.run(),
         Command::Baseline(server) => server.run(),
         Command::RemoteStore(store) => store.run(),
+        Command::StaticServer(server) => server.run(),
+        Command::MemoryMount(mount) => mount.run(),
         Command::SparkDemo(demo) => demo.run(),
     })
 }

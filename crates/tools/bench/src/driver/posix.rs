@@ -2,6 +2,7 @@
 
 use super::{CALL_BYTES, Content, Target};
 use anyhow::Result;
+use rustix::fs::{Mode, OFlags};
 use std::cell::RefCell;
 use std::fs::File;
 use std::io::{Read, Write};
@@ -12,12 +13,17 @@ thread_local! {
     static BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; CALL_BYTES]);
 }
 
-/// A directory of a mounted file system. The string is its absolute path, which is prepended to each workload path.
-pub struct Directory(pub String);
+/// A directory of a mounted file system.
+pub struct Directory {
+    /// The absolute path, which is prepended to each workload path.
+    pub root: String,
+    /// Whether reads bypass the page cache.
+    pub is_direct: bool,
+}
 
 impl Directory {
     fn resolve(&self, path: &str) -> String {
-        format!("{}{path}", self.0)
+        format!("{}{path}", self.root)
     }
 }
 
@@ -63,7 +69,9 @@ impl Target for Directory {
     }
 
     async fn open(&self, path: &str) -> Result<File> {
-        Ok(File::open(self.resolve(path))?)
+        let mut flags = OFlags::RDONLY | OFlags::CLOEXEC;
+        flags.set(OFlags::DIRECT, self.is_direct);
+        Ok(rustix::fs::open(self.resolve(path), flags, Mode::empty())?.into())
     }
 
     async fn read_at(&self, file: &mut File, offset: u64, length: u64, content: &Content) -> Result<u64> {

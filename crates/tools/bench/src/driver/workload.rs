@@ -137,7 +137,8 @@ mod tests {
     #[tokio::test]
     async fn workloads_verify_contents_lengths_and_listings() {
         let dir = tempfile::tempdir().unwrap();
-        let clients: Arc<[_]> = Arc::new([Directory(dir.path().to_str().unwrap().to_owned())]);
+        let root = dir.path().to_str().unwrap().to_owned();
+        let clients: Arc<[_]> = Arc::new([Directory { root, is_direct: false }]);
         let pattern = Pattern::new(b"seven b").unwrap();
         let run = async |line: &str| Workload::parse(line)?.run(&clients, &pattern).await;
         for line in [
