@@ -4,24 +4,34 @@ import argparse
 import functools
 import json
 import os
+import subprocess
 import sys
 import tempfile
 from pathlib import Path
 
-from bench import catalog, harness, rust_rows
+from bench import baseline, catalog, harness, rust_rows
 from bench.catalog import PARTS, Selection
-from bench.harness import REPORTS, Figure
+from bench.harness import CHECKOUT, REPORTS, TARGET, Figure
+from bench.quick import rows as quick
 from bench.report import Report, Section
+
+QUICK_ROUNDS = 10
 
 
 def parse_options(arguments: list[str]) -> argparse.Namespace:
+    # `./x` chooses the cargo profile by the whole word.
+    is_quick = "--quick" in arguments
+    epilog = f"{catalog.describe()}\n\nrows of --quick:\n{quick.describe()}"
     parser = argparse.ArgumentParser(
-        "./x bench", description=__doc__, epilog=catalog.describe(), formatter_class=argparse.RawTextHelpFormatter
+        "./x bench", description=__doc__, epilog=epilog, formatter_class=argparse.RawTextHelpFormatter
     )
     add = parser.add_argument
     add("--only", action="append", metavar="PART[:ROW,...]", help="measure only these, in order (may be repeated)")
     add("--row", action="append", default=[], help="measure only this row, unless --only names rows (may be repeated)")
-    harness.add_shared_options(parser)
+    add("--quick", action="store_true", help="measure short rows with the profile `tune`; --only then names rows")
+    add("--against", metavar="COMMIT|BINARY", help="compare with this build, in the rows that have a baseline")
+    add("--profile", action="store_true", help="print the servers' costliest functions in one row of --quick")
+    harness.add_shared_options(parser, QUICK_ROUNDS if is_quick else 3)
     add("--network", choices=harness.NETWORKS, default=harness.selected_network(), help="the network to the store")
     sized_parts = "`wire`, `group`, `rebuild`, `scale`, `takeover` and `block-reports`"
     add("--files", type=harness.positive, help=f"size of {sized_parts}")
@@ -32,13 +42,43 @@ def parse_options(arguments: list[str]) -> argparse.Namespace:
     options = parser.parse_args(arguments)
     if options.dir and not options.dir.is_dir():
         parser.error(f"--dir {options.dir}: not a directory")
-    options.selections = []
+    if options.quick != is_quick:
+        parser.error("--quick cannot be abbreviated")
+    if options.against and not Path(options.against).is_file() and not baseline.find_commit(CHECKOUT, options.against):
+        parser.error(f"--against {options.against}: neither a file nor a commit of this checkout")
+    try:
+        options.selections = [select_quick(options)] if is_quick else select_parts(options)
+    except ValueError as error:
+        parser.error(str(error))
+    if options.profile and (options.against or not is_quick or len(options.selections[0].rows) != 1):
+        parser.error("--profile measures one row of this build; use it with --quick --only ROW, and without --against")
+    return options
+
+
+def select_parts(options: argparse.Namespace) -> list[Selection]:
+    selections = []
     for text in options.only or [name for name, part in PARTS.items() if part.is_default]:
         try:
-            options.selections += catalog.select(text, options.row)
+            selections += catalog.select(text, options.row)
         except ValueError as error:
-            parser.error(f"--only {text}: {error}")
-    return options
+            raise ValueError(f"--only {text}: {error}") from None
+    return selections
+
+
+def select_quick(options: argparse.Namespace) -> Selection:
+    rows = [row for text in options.only or [] for row in text.split(",")] + options.row
+    return Selection("quick", catalog.choose("--quick", rows, quick.ROWS) if rows else [])
+
+
+def baseline_binary(against: str) -> Path:
+    if Path(against).is_file():
+        return Path(against).absolute()
+    commit = baseline.find_commit(CHECKOUT, against)
+    assert commit
+    try:
+        return baseline.build(CHECKOUT, TARGET, commit)
+    except subprocess.CalledProcessError:
+        sys.exit(f"the baseline {against} could not be built; see the errors above")
 
 
 def measure(selection: Selection, options: argparse.Namespace) -> list[Figure]:
@@ -69,12 +109,17 @@ def main() -> None:
     """Saves the report after every part. A part that fails does not stop the others."""
     options = parse_options(sys.argv[1:])
     if options.needs:
-        print(*sorted({need for selection in options.selections for need in PARTS[selection.part].needs}))
+        needs = {need for selection in options.selections for need in PARTS[selection.part].needs}
+        print(*sorted(needs | {"perf"} if options.profile else needs))
         return
     if not options.binary or not options.binary.is_file():
         sys.exit(f"--binary or GOOSEFS_BIN must name the goosefs binary, but it is {options.binary or 'unset'}")
     os.environ["GOOSEFS_BIN"] = str(options.binary.absolute())
     os.environ[harness.NETWORK_VARIABLE] = options.network
+    if options.against:
+        os.environ[harness.BASELINE_VARIABLE] = str(baseline_binary(options.against))
+    if options.profile:
+        os.environ[harness.PERF_VARIABLE] = "1"
     os.environ["PYTHONPATH"] = str(Path(__file__).parents[1])
     os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
     harness.exit_on_signals()

@@ -16,11 +16,10 @@ from pathlib import Path
 
 from bench.driver import MIB
 from bench.fuse import CACHE, mount
-from bench.harness import Figure, Run, timed
+from bench.harness import BASELINE_VARIABLE, Figure, Run, timed
 from spark.gateway import Job, Jvm
 from stores.cluster import Cluster
 
-BASELINE = "GOOSEFS_BENCH_BASELINE"
 PART_BYTES = 6 * MIB
 
 # Writes a file with this name and number of parts.
@@ -94,14 +93,14 @@ def start_build(run: Run, workload: Workload, policy: str, baseline: Path | None
 
 
 def compare(workload: Workload, run: Run) -> Iterator[Figure]:
-    if not os.environ.get(BASELINE):
-        yield Figure(workload.what, f"skipped: {BASELINE} is not set")
+    if not os.environ.get(BASELINE_VARIABLE):
+        yield Figure(workload.what, f"skipped: {BASELINE_VARIABLE} is not set")
         return
     for policy in ("CACHE_THROUGH", "MUST_CACHE"):
         with contextlib.ExitStack() as cleanup:
             branch = run.branch(cleanup)
             current = start_build(branch, workload, policy, None)
-            baseline = start_build(branch, workload, policy, Path(os.environ[BASELINE]))
+            baseline = start_build(branch, workload, policy, Path(os.environ[BASELINE_VARIABLE]))
             seconds: dict[Callable[[], float], list[float]] = {current: [], baseline: []}
             for number in range(run.rounds + 1):
                 for build in (current, baseline) if number % 2 else (baseline, current):

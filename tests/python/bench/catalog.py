@@ -19,6 +19,7 @@ class Part:
 
 
 PARTS = {
+    "quick": Part("Short rows against another build and a floor, as with --quick; 5 minutes", is_default=False),
     "peers": Part("Alluxio, JuiceFS, MinIO and rclone beside GooseFS; 40 minutes", needs=["peers", "hadoop"]),
     "day": Part("Mixed work in a full cache, beside no cache and peers; 100 minutes", needs=["peers", "hadoop"]),
     "models": Part("Cold loads of a model file, against a parallel download"),

@@ -48,10 +48,15 @@ class Driver:
 
     @classmethod
     def start(
-        cls, target: str | Path, directory: Path, *flags: str, environment: Mapping[str, str] | None = None
+        cls,
+        target: str | Path,
+        directory: Path,
+        *flags: str,
+        environment: Mapping[str, str] | None = None,
+        tool: Path | None = None,
     ) -> "Driver":
-        """Starts `bench load-generator`. It keeps its pattern file in `directory`."""
-        command = [os.environ["GOOSEFS_BENCH_TOOL"], "load-generator", str(target)]
+        """Starts the load generator of `tool`, or else of this build. It keeps its pattern file in `directory`."""
+        command = [tool or os.environ["GOOSEFS_BENCH_TOOL"], "load-generator", str(target)]
         return cls([*command, f"--pattern={pattern_file(directory)}", *flags], environment)
 
     def run(

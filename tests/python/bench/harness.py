@@ -23,10 +23,15 @@ from stores.s3 import Bucket, Server
 
 T = TypeVar("T")
 C = TypeVar("C", bound=Cluster)
-REPORTS = Path(os.environ.get("CARGO_TARGET_DIR") or Path(__file__).parents[3] / "target", "reports")
+CHECKOUT = Path(__file__).parents[3]
+TARGET = Path(os.environ.get("CARGO_TARGET_DIR") or CHECKOUT / "target").absolute()
+REPORTS = TARGET / "reports"
 # `crates/tools/testkit/src/proxy/network.rs` has their parameters.
 NETWORKS = ("standard", "office", "wide", "tail", "throttled")
 NETWORK_VARIABLE = "GOOSEFS_BENCH_NETWORK"
+# These pass --against and --profile on to a module.
+BASELINE_VARIABLE = "GOOSEFS_BENCH_BASELINE"
+PERF_VARIABLE = "GOOSEFS_BENCH_PERF"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -234,10 +239,10 @@ def positive(text: str) -> int:
     return int(text)
 
 
-def add_shared_options(parser: argparse.ArgumentParser) -> None:
+def add_shared_options(parser: argparse.ArgumentParser, rounds: int = 3) -> None:
     """Adds the options that `./x bench` passes on to a module."""
     parser.add_argument("--shrink", type=positive, default=1, help="divide sizes and counts by this number")
-    parser.add_argument("--rounds", type=positive, default=3, help="runs of each timed workload (default: 3)")
+    parser.add_argument("--rounds", type=positive, default=rounds, help=f"runs of each workload (default: {rounds})")
     parser.add_argument("--dir", type=lambda text: Path(text).absolute(), help="directory on the disk to be measured")
 
 

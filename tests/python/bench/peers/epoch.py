@@ -20,7 +20,7 @@ def prepare(files: Files, run: Run, _clients: list[Client]) -> Callable[[Client]
 
     def sampler(client: Client) -> Sampler:
         assert client.mount
-        data_set, rng = files.scaled(client), random.Random(0)
+        data_set, rng = files.scaled(client.system.run), random.Random(0)
         directory = client.mount / warm_data_set(client, data_set).removeprefix("/")
         order = [(str(n), zlib.crc32(content(n, data_set.length))) for n in range(data_set.count)]
 

@@ -178,8 +178,10 @@ class System(abc.ABC):
             self._data_sets[files, length] = self.seed(files, length)
         return self._data_sets[files, length]
 
-    def driver(self, target: str | Path, *flags: str, environment: Mapping[str, str] | None = None) -> Driver:
-        driver = Driver.start(target, self.run.directory, *flags, environment=environment)
+    def driver(
+        self, target: str | Path, *flags: str, environment: Mapping[str, str] | None = None, tool: Path | None = None
+    ) -> Driver:
+        driver = Driver.start(target, self.run.directory, *flags, environment=environment, tool=tool)
         return self.run.cleanup.enter_context(contextlib.closing(driver))
 
     def s3_driver(self, bucket: str, endpoint: Endpoint, base_path: str = "") -> Driver:

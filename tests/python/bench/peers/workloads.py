@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable
 
 from bench.driver import MIB, cpu_seconds, peak_bytes
-from bench.harness import timed
+from bench.harness import Run, timed
 from bench.peers import warm_up
 from bench.peers.results import Sample
 from bench.peers.system import Client, new_path
@@ -26,9 +26,9 @@ class Files:
     count: int
     length: int
 
-    def scaled(self, client: Client) -> "Files":
+    def scaled(self, run: Run) -> "Files":
         """Applies --shrink to the count, or to the length of a single file."""
-        scaled = client.system.run.scaled
+        scaled = run.scaled
         return Files(scaled(self.count), self.length) if self.count > 1 else Files(1, scaled(self.length // MIB) * MIB)
 
     def quarter(self) -> "Files":
@@ -70,7 +70,7 @@ def change(operation: str, in_flight: int, client: Client) -> Sampler:
 
 def repeat(operation: str, files: Files, in_flight: int, client: Client, size: int = 0) -> Sampler:
     """Repeats a read-only operation on a shared data set, after loading its metadata and any data that is read."""
-    files = files.scaled(client)
+    files = files.scaled(client.system.run)
     path = warm_data_set(client, files) if operation in ("read", "random") else _listed_data_set(client, files)
 
     def batch(calls: int) -> Sample:
@@ -120,7 +120,7 @@ def _warm_up(client: Client, one_pass: Callable[[], object]) -> None:
 
 def fixed(batch: Callable[[Client, Files], Sample], files: Files, client: Client) -> Sampler:
     """Runs a workload of a fixed size, after warming up with a quarter of that size."""
-    files = files.scaled(client)
+    files = files.scaled(client.system.run)
     _warm_up(client, lambda: batch(client, files.quarter()))
     return lambda: batch(client, files)
 

@@ -5,6 +5,7 @@ import dataclasses
 import functools
 import getpass
 from collections.abc import Iterator
+from pathlib import Path
 
 from bench import daemon
 from bench.peers.system import Client, System, Work
@@ -19,10 +20,12 @@ class GooseFs(System):
     name = "GooseFS"
     caveats = dict.fromkeys(Work, "")
     policies = ("adaptive",)
+    # The environment variable that names the build. The mount and the gateway use the cluster's.
+    binary_variable = "GOOSEFS_BIN"
 
     @classmethod
     def install(cls) -> None:
-        daemon.program("GOOSEFS_BIN")
+        daemon.program(cls.binary_variable)
 
     def start(self) -> None:
         self._socket = self.run.directory / "socket"
@@ -31,7 +34,8 @@ class GooseFs(System):
                 "goosefs.worker.tieredstore.level0.dirs.quota": self.cache.size_bytes,
                 "goosefs.worker.tieredstore.level0.dirs.path": self.cache_directory(),
                 "goosefs.worker.data.server.domain.socket.address": self._socket,
-            }
+            },
+            binary=daemon.program(self.binary_variable),
         )
         assert self._cluster.process
         self.servers = [self._cluster.process.pid]
@@ -55,6 +59,10 @@ class GooseFs(System):
 
     def load(self, path: str) -> None:
         self._cluster.cli("fs", "load", f"/data{path}")
+
+    def native_tool(self) -> Path:
+        """Returns the program that contains the native client."""
+        return Path(daemon.program("GOOSEFS_BENCH_TOOL"))
 
     @functools.cached_property
     def _local(self) -> Client:
@@ -80,7 +88,7 @@ class GooseFs(System):
         return Client(self, self.s3_driver("data", endpoint), [*self.servers, process.pid])
 
     def _native(self, write_type: str, root: str) -> Client:
-        driver = self.driver(f"gfs://{self._cluster.address}", f"--write-type={write_type}")
+        driver = self.driver(f"gfs://{self._cluster.address}", f"--write-type={write_type}", tool=self.native_tool())
         return Client(self, driver, self.servers, root)
 
     @contextlib.contextmanager
