@@ -13,6 +13,7 @@ import pytest
 from conftest import eventually
 from freshness.support import names
 from s3.gateway import fails, read
+from stores.cluster import LONG_WINDOWS
 from stores.s3 import ACCESS_KEY, SECRET_KEY
 
 pytestmark = pytest.mark.shared_cluster
@@ -132,7 +133,7 @@ def test_a_rate_limit_leaves_the_fetch_to_the_worker(cluster, s3, bucket, proxy)
     eventually(is_fetched_exactly)
 
 
-def test_a_cold_parquet_scan_makes_no_more_serial_requests_than_a_direct_one(gateway, bucket, proxy):
+def test_a_cold_parquet_scan_makes_no_more_serial_requests_than_a_direct_one(start_cluster, connect, bucket, proxy):
     def arrow(url, key_id, secret):
         return pyarrow.fs.S3FileSystem(endpoint_override=url, access_key=key_id, secret_key=secret, region="us-east-1")
 
@@ -141,6 +142,7 @@ def test_a_cold_parquet_scan_makes_no_more_serial_requests_than_a_direct_one(gat
             result = pyarrow.parquet.ParquetFile(file, pre_buffer=False).read(["c2", "c6"], use_threads=False)
         assert result == table.select(["c2", "c6"])
 
+    gateway = connect(start_cluster(environment=LONG_WINDOWS))
     table = pyarrow.table({f"c{number}": range(number, number + 100_000) for number in range(10)})
     stored = io.BytesIO()
     pyarrow.parquet.write_table(table, stored, use_dictionary=False, compression="none")
@@ -150,14 +152,7 @@ def test_a_cold_parquet_scan_makes_no_more_serial_requests_than_a_direct_one(gat
     assert operations(proxy) == ["GetObject"] * 3 + ["HeadObject"]
 
     cache = arrow(gateway.url, gateway.key_id, gateway.secret)
-
-    def cold_scan_only_fetches():
-        key = f"{random.getrandbits(64)}/part"
-        bucket.put(key, stored.getvalue())
-        file = proxy.in_one_round_trip(["HeadObject"] * 2, lambda: cache.open_input_file(f"data/{key}"))
-        proxy.clear()
-        scan(file)
-        return operations(proxy) == ["GetObject"] * 3
-
-    # The lookup of the open is reused for a second, and a busy machine may need more.
-    eventually(cold_scan_only_fetches)
+    file = proxy.in_one_round_trip(["HeadObject"] * 2, lambda: cache.open_input_file("data/t/part"))
+    proxy.clear()
+    scan(file)
+    assert operations(proxy) == ["GetObject"] * 3

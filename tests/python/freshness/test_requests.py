@@ -4,13 +4,13 @@ import collections
 import io
 import os
 import tarfile
-import time
 
 import goosefs
 import pyarrow.fs
 import pytest
 
 from freshness.support import keys, known, names, read
+from stores.cluster import LONG_WINDOWS
 from stores.listings import Computed, Listed, serve
 
 LETTERS = {"HeadObject": "H", "ListObjects": "L", "GetObject": "G", "PutObject": "P", "CopyObject": "C"}
@@ -96,26 +96,16 @@ EXPECTED = {
 
 @pytest.mark.parametrize("path, policy", EXPECTED, ids=lambda it: getattr(it, "__name__", it))
 def test_requests_of_common_operations(start_cluster, bucket, proxy, connect, start_mount, path, policy):
-    def measure():
-        cluster = start_cluster(flags=["--freshness", policy])
-        client = path(cluster, connect=connect, start_mount=start_mount)
-        client.list()
-        proxy.clear()
-        for name, operation in OPERATIONS.items():
-            began = time.monotonic()
-            operation(client)
-            seconds[name] = time.monotonic() - began
-            actual[name] = requests(proxy) or "-"
-
+    cluster = start_cluster(flags=["--freshness", policy], environment=LONG_WINDOWS)
     bucket.put_many({"d/a": b"x", "d/b": b"x"})
-    expected = dict(zip(OPERATIONS, map(str.strip, EXPECTED[path, policy].split("|")), strict=True))
-    seconds = {}
+    client = path(cluster, connect=connect, start_mount=start_mount)
+    client.list()
+    proxy.clear()
     actual = {}
-    measure()
-    # An operation reuses its lookups for a second, and a busy machine may need more.
-    if any(seconds[name] > 1 and actual[name] != expected[name] for name in OPERATIONS):
-        measure()
-    assert actual == expected
+    for name, operation in OPERATIONS.items():
+        operation(client)
+        actual[name] = requests(proxy) or "-"
+    assert actual == dict(zip(OPERATIONS, map(str.strip, EXPECTED[path, policy].split("|")), strict=True))
 
 
 def test_a_missing_name_in_a_listed_directory_takes_one_round_trip(cluster, bucket, proxy):

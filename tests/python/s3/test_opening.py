@@ -1,6 +1,5 @@
 """A client that opens an object after an overwrite gets the new version, however much of the old one is cached."""
 
-import functools
 import time
 
 import pytest
@@ -8,6 +7,7 @@ import pytest
 from conftest import eventually
 from s3.gateway import MIB, Upload, fails, listed, read
 from s3.programs import await_next_second
+from stores.cluster import LONG_WINDOW_SECONDS, LONG_WINDOWS
 
 pytestmark = pytest.mark.shared_cluster
 
@@ -118,20 +118,28 @@ def test_every_head_is_checked_and_starts_no_listing(s3, bucket, proxy):
     assert operations(proxy) == ["HeadObject"] * 60
 
 
-@pytest.mark.parametrize("first", ["ListObjects", "HeadObject"])
-def test_the_first_request_of_a_query_replaces_later_checks(gateway, s3, bucket, proxy, first):
-    cache(s3, bucket, ["f"])
-    later = [request for name, request in OPENING.items() if first == "ListObjects" or name != "head"]
+def test_the_first_request_of_a_query_replaces_later_checks(start_cluster, connect, bucket, proxy):
+    gateway = connect(start_cluster(environment=LONG_WINDOWS))
+    s3 = gateway.client()
+    queries = [("ListObjects", name) for name in OPENING] + [("HeadObject", name) for name in OPENING if name != "head"]
+    # Each query has a directory of its own, so that only its own first request can replace its check.
+    cache(s3, bucket, [*(f"{first}-{name}/f" for first, name in queries), "unasked/f"])
+    cached_at = time.monotonic()
+    proxy.clear()
+    assert send(gateway, "unasked/f", OPENING["first"]).status == 206
+    assert operations(proxy) == [], "the window must be longer than a second, which needs a test build"
 
-    # A busy machine may need more than the second.
-    def costs_one_request(request):
-        proxy.clear()
-        listed(s3) if first == "ListObjects" else s3.head_object(Bucket="data", Key="f")
-        assert send(gateway, "f", request).status in (200, 206)
-        return operations(proxy) == [first]
-
-    for request in later:
-        eventually(functools.partial(costs_one_request, request))
+    eventually(lambda: time.monotonic() > cached_at + LONG_WINDOW_SECONDS)
+    assert send(gateway, "unasked/f", OPENING["first"]).status == 206
+    assert operations(proxy) == ["HeadObject"], "the requests that cached the files must have expired"
+    for first, name in queries:
+        directory = f"{first}-{name}"
+        if first == "ListObjects":
+            listed(s3, Prefix=f"{directory}/")
+        else:
+            s3.head_object(Bucket="data", Key=f"{directory}/f")
+        assert send(gateway, f"{directory}/f", OPENING[name]).status in (200, 206)
+        assert operations(proxy) == [first], name
 
 
 @pytest.mark.parametrize("freshness", ["1h", "never"])

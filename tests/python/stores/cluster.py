@@ -11,6 +11,10 @@ from stores.s3 import ACCESS_KEY, REGION, SECRET_KEY, clean_environment
 COMMAND_SECONDS = 180
 # Keeps `ns create` from recording the endpoint in the servers' environment.
 UNRECORDED_ENDPOINT = "--attribute=goosefs.underfs.s3.endpoint="
+# In this environment, a master of a test build reuses a store's response for 10 s instead of a second or two. The
+# pauses of a busy machine then add no request.
+LONG_WINDOWS = {"GOOSEFS_TEST_LONG_WINDOWS": "1"}
+LONG_WINDOW_SECONDS = 10
 
 
 class Cluster(Local):

@@ -157,6 +157,7 @@ pub fn master(settings: &Settings) -> Result<MasterConfig, Error> {
         negative_cache: settings
             .duration_or_off("goosefs.master.metadata.negative.cache.lifetime")
             .unwrap_or(Duration::ZERO),
+        reuse_windows: master::ReuseWindows::for_this_process(),
         root_freshness: ::settings::freshness::root(settings)?,
         right_valid: settings.duration("goosefs.master.right.lifetime")?,
         heartbeat_interval,

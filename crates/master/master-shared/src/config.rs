@@ -1,10 +1,12 @@
 //! The master's parsed and validated configuration.
 
 pub mod prices;
+pub mod reuse;
 pub mod ui;
 
 use crate::change_counter::ChangeCounter;
 use prices::Prices;
+use reuse::ReuseWindows;
 use rpc::security::{Security, Superusers};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -224,6 +226,7 @@ pub struct MasterConfig {
     pub hot_block_copies_max: Option<usize>,
     /// How long the master remembers that the under store lacks a name. Zero disables the negative cache.
     pub negative_cache: Duration,
+    pub reuse_windows: ReuseWindows,
     /// `goosefs.master.mount.table.root.freshness`
     pub root_freshness: types::FreshnessPolicy,
     /// How long a worker may cache a principal's permission.
@@ -350,6 +353,7 @@ impl MasterConfig {
             walk: Some(WalkConfig { per_second: 10_000, every: Duration::from_secs(60) }),
             expiry: None,
             negative_cache: Duration::ZERO,
+            reuse_windows: ReuseWindows::STANDARD,
             root_freshness: types::FreshnessPolicy::Unset,
             right_valid: Duration::from_secs(30),
             heartbeat_interval: Duration::from_secs(1),

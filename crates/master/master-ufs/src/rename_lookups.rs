@@ -11,8 +11,6 @@ use std::time::Duration;
 use types::{InodeId, Monotonic, MountId, PersistenceState};
 use ufs::{CopySource, Key, ObjectVersion, VERSION_BATCH_MAX, VersionPage};
 
-/// A rename that has waited longer than this since a response asks the store again.
-const RESPONSE_AGE_MAX: Duration = Duration::from_secs(2);
 /// A directory with more known entries is not listed ahead. Its rename would hardly notice one round trip.
 const SNAPSHOT_INODES_MAX: usize = 256;
 
@@ -55,8 +53,8 @@ impl<T: Clone> Response<T> {
         *self.0.lock() = Some((value, now));
     }
 
-    fn recent(&self, now: Monotonic) -> Option<T> {
-        self.0.lock().as_ref().filter(|(_, arrived)| now <= *arrived + RESPONSE_AGE_MAX).map(|(value, _)| value.clone())
+    fn recent(&self, now: Monotonic, age_max: Duration) -> Option<T> {
+        self.0.lock().as_ref().filter(|(_, arrived)| now <= *arrived + age_max).map(|(value, _)| value.clone())
     }
 }
 
@@ -132,10 +130,11 @@ impl Stores {
             current.iter().map(|it| (&it.path, &it.inode)).eq(earlier.iter().map(|it| (&it.path, &it.inode)))
         });
         let now = self.shared.clock.monotonic();
+        let age_max = self.shared.config.reuse_windows.same_rename;
         KnownResponses {
-            file: lookups.file.recent(now).filter(|_| is_unchanged),
-            directory: lookups.directory.recent(now).filter(|_| is_unchanged),
-            is_target_absent: lookups.is_target_absent.recent(now) == Some(true),
+            file: lookups.file.recent(now, age_max).filter(|_| is_unchanged),
+            directory: lookups.directory.recent(now, age_max).filter(|_| is_unchanged),
+            is_target_absent: lookups.is_target_absent.recent(now, age_max) == Some(true),
         }
     }
 

@@ -28,6 +28,7 @@ pub use master_core as core;
 pub use master_ha::Ended;
 pub use master_shared::change_counter::ChangeCounter;
 pub use master_shared::config::prices::Prices;
+pub use master_shared::config::reuse::ReuseWindows;
 pub use master_shared::config::ui::{Doctor, DoctorFinding, ShownSetting, UiConfig};
 pub use master_shared::config::{AuditLogConfig, GroupConfig, JournalStore, MasterConfig, Metastore, ZooKeeperMode};
 pub use master_shared::config::{ExpiryConfig, WalkConfig};

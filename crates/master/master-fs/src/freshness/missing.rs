@@ -17,9 +17,6 @@ use meta::{Caller, Intent, Resolved, ResolvedInode, Status};
 use std::time::Duration;
 use types::GfsPath;
 
-/// How long the result of a lookup stays valid for the operation that follows it, such as a mount's `create`.
-const SAME_OPERATION_WINDOW: Duration = Duration::from_secs(1);
-
 /// The evidence that a caller accepts for a name being absent from the store.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Absence {
@@ -67,10 +64,11 @@ impl FileSystem {
             if resolved.missing.is_empty() || !resolved.last().inode.is_directory() || resolved.is_hidden() {
                 return Ok(());
             }
+            let config = &self.shared().config;
             let max_age = match absence {
                 Absence::Verified => Duration::ZERO,
-                Absence::ByPolicy => self.shared().config.negative_cache,
-                Absence::Presumed => self.shared().config.negative_cache.max(SAME_OPERATION_WINDOW),
+                Absence::ByPolicy => config.negative_cache,
+                Absence::Presumed => config.negative_cache.max(config.reuse_windows.same_operation),
             };
             // A difference that was found in the directory puts the earlier responses about it in doubt.
             let due = self.checks.due.read().of(resolved.last().path.as_str()).listing;
@@ -84,7 +82,7 @@ impl FileSystem {
             }
             // This wait precedes the permit, because it may depend on another caller's lookup.
             let answer = match search {
-                Search::Preview(preview) if self.shared().config.negative_cache.is_zero() => preview.wait().await,
+                Search::Preview(preview) if config.negative_cache.is_zero() => preview.wait().await,
                 Search::Preview(_) | Search::Lookup | Search::NewDirectory => None,
             };
             // The name may still be a directory, so its absence is not recorded.

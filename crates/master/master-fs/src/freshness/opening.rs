@@ -7,11 +7,7 @@ use super::bound::{Bound, Demand, Freshness};
 use super::recheck::position_of;
 use crate::FileSystem;
 use meta::Status;
-use std::time::Duration;
 use types::{FreshnessPolicy, Monotonic};
-
-/// A store request of at most this age is taken as an earlier step of the same query.
-const SAME_QUERY_WINDOW: Duration = Duration::from_secs(1);
 
 /// An S3 request that may be the first of several for one object. Its caller also loads the object's headers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -49,7 +45,7 @@ impl FileSystem {
         let is_default = demand.fresh == Freshness::Once
             && self.freshness_policy(&entry.mount) == FreshnessPolicy::Unset
             && self.loads_ranges();
-        let recently = Monotonic(demand.began.0.saturating_sub(SAME_QUERY_WINDOW));
+        let recently = Monotonic(demand.began.0.saturating_sub(self.shared().config.reuse_windows.same_query));
         match opening {
             Opening::Refusal => Some(demand.began),
             _ if !is_default => None,
