@@ -14,8 +14,10 @@ pub struct Release {
     variable: &'static str,
 }
 
-/// Release 0.5.0, the starting point of the upgrade tests.
-pub const PREVIOUS: Release = Release { commit: "260d8260ca49", variable: "GOOSEFS_OLD_BIN" };
+/// Release 0.6.0, the starting point of the upgrade tests.
+pub const PREVIOUS: Release = Release { commit: "9dc69249a0e1", variable: "GOOSEFS_OLD_BIN" };
+/// Release 0.5.0, for tests of the faults that 0.6.0 fixed, and of a cluster at a lower feature level.
+pub(crate) const FIFTH: Release = Release { commit: "260d8260ca49", variable: "GOOSEFS_FIFTH_BIN" };
 /// Release 0.4.0, for tests of the files and behaviour that 0.5.0 replaced.
 pub(crate) const FOURTH: Release = Release { commit: "821c63cc6967", variable: "GOOSEFS_FOURTH_BIN" };
 /// Release 0.3.0, for tests of a cluster that lacks the features of 0.4.0.
@@ -61,6 +63,8 @@ fn cached_build(root: &Path, target: &Path, commit: &str) -> Result<Option<PathB
     let mut cargo = Command::new("cargo");
     // Selecting the examples enables the features of dev-dependencies, as in the copied libraries.
     cargo.args(["build", "--locked", "--workspace", "--bin=goosefs", "--examples"]);
+    // CI lints the workspace while it compiles it, but today's lints do not apply to an old release.
+    cargo.env_remove("RUSTC_WORKSPACE_WRAPPER");
     for package in workspace_packages(checkout.path())? {
         cargo.arg(format!("--config=profile.dev.package.{package}.opt-level=0"));
     }

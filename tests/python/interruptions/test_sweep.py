@@ -51,8 +51,8 @@ def test_no_interruption_loses_content_where_conditions_replace_lookups(start_sw
     check(cases, sweep.run(cases))
 
 
-def test_the_sweep_finds_that_release_0_5_deletes_sources_whose_copies_were_removed(start_sweep, old_binary):
-    sweep = start_sweep(old_binary)
+def test_the_sweep_finds_that_release_0_5_deletes_sources_whose_copies_were_removed(start_sweep, fifth_binary):
+    sweep = start_sweep(fifth_binary)
     renames = [operation for operation in OPERATIONS if operation.name == "mount: rename a tree"]
     interruptions = {Interruption.CALLER_DIES, Interruption.HOST_DIES}
     cases = [case for case in sweep.plan(renames, interruptions) if case.reaction == Reaction.DELETE]

@@ -34,6 +34,6 @@ def test_a_long_program_gets_the_responses_of_the_bucket(start_cluster, connect,
     assert findings(cluster, connect, bucket, seed, STEPS) == []
 
 
-def test_the_short_program_finds_the_mixed_versions_of_release_0_5(start_cluster, connect, bucket, old_binary):
-    found = findings(start_cluster(binary=old_binary), connect, bucket, QUICK_SEED, QUICK_STEPS)
+def test_the_short_program_finds_the_mixed_versions_of_release_0_5(start_cluster, connect, bucket, fifth_binary):
+    found = findings(start_cluster(binary=fifth_binary), connect, bucket, QUICK_SEED, QUICK_STEPS)
     assert any(finding.mixes_versions for finding in found), found

@@ -129,12 +129,18 @@ def old_binary():
 
 
 @pytest.fixture(scope="session")
+def fifth_binary():
+    """The binary of release 0.5.0."""
+    return prepare("fifth-release")
+
+
+@pytest.fixture(scope="session")
 def third_binary():
     """The binary of release 0.3.0."""
     return prepare("third-release")
 
 
-@pytest.fixture(scope="session", params=["third-release", "fourth-release", "previous-release"])
+@pytest.fixture(scope="session", params=["third-release", "fourth-release", "fifth-release", "previous-release"])
 def recent_binary(request):
     """The binary of each release to which a cluster can be rolled back."""
     return prepare(request.param)

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.full
 DELETES = ("DeleteObject", "DeleteObjects")
 
 
-@pytest.fixture(params=["second-release", "third-release", "fourth-release", "previous-release"])
+@pytest.fixture(params=["second-release", "third-release", "fourth-release", "fifth-release", "previous-release"])
 def earlier_binary(request):
     """The binary of each release that records the versions."""
     return prepare(request.param)

@@ -15,6 +15,8 @@ const EXIT_UNAVAILABLE: i32 = 69;
 pub enum Prepare {
     /// The latest release
     PreviousRelease,
+    /// Release 0.5.0
+    FifthRelease,
     /// Release 0.4.0
     FourthRelease,
     /// Release 0.3.0
@@ -32,6 +34,7 @@ impl Prepare {
         let root = tree::root()?;
         let binary = match self {
             Prepare::PreviousRelease => previous_release::PREVIOUS.binary(&root)?,
+            Prepare::FifthRelease => previous_release::FIFTH.binary(&root)?,
             Prepare::FourthRelease => previous_release::FOURTH.binary(&root)?,
             Prepare::ThirdRelease => previous_release::THIRD.binary(&root)?,
             Prepare::SecondRelease => previous_release::SECOND.binary(&root)?,

@@ -188,6 +188,11 @@ async fn a_rolling_upgrade_fails_no_call() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rolling_upgrade_fails_no_call_from_release_0_5() {
+    rolling_upgrade(testkit::Release::Fifth).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rolling_upgrade_fails_no_call_from_release_0_4() {
     rolling_upgrade(testkit::Release::Fourth).await;
 }

@@ -23,6 +23,8 @@ pub enum Release {
     Third,
     /// Release 0.4.0.
     Fourth,
+    /// Release 0.5.0.
+    Fifth,
 }
 
 impl Release {
@@ -31,6 +33,7 @@ impl Release {
     pub fn binary(self) -> Option<PathBuf> {
         let name = match self {
             Release::Previous => "previous-release",
+            Release::Fifth => "fifth-release",
             Release::Fourth => "fourth-release",
             Release::Third => "third-release",
             Release::Second => "second-release",
