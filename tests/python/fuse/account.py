@@ -108,6 +108,14 @@ class Account:
     def mount(self, uri: str, *flags: str | Path, at: str = "mnt", stdin: str = "") -> Detached:
         return self.adopt(at, self.cli("mount", uri, at, *flags, stdin=stdin))
 
+    def mount_on_host(self, host: str, uri: str, *flags: str) -> Detached:
+        """Like `mount`, under another host name. Needs root."""
+        command = ["unshare", "--uts", "sh", "-ec", 'hostname "$0"; exec goosefs mount "$@"', host, uri, "mnt", *flags]
+        output = subprocess.check_output(
+            command, env=self.environment, cwd=self.home, text=True, timeout=COMMAND_SECONDS
+        )
+        return self.adopt("mnt", output)
+
     def adopt(self, directory: str, output: str = "") -> Detached:
         self._mounts.append(Detached(self.home / directory, output))
         return self._mounts[-1]

@@ -96,25 +96,19 @@ def shared_home(user, tmp_path):
     subprocess.run(["fusermount3", "-uz", user.home / ".goosefs"], check=True)
 
 
-def mount_on_host(user, host, uri, *flags):
-    command = ["unshare", "--uts", "sh", "-ec", 'hostname "$0"; exec goosefs mount "$@"', host, uri, "mnt", *flags]
-    output = subprocess.check_output(command, env=user.environment, cwd=user.home, text=True, timeout=120)
-    return user.adopt("mnt", output)
-
-
 @needs_root
 def test_each_host_of_a_shared_home_keeps_its_links(user, uri, shared_home):
     # This directory has the name that it has on a local disk, and that release 0.5.0 gives it.
-    (mount_on_host(user, "a", uri, "--state-dir", ".goosefs/mounts") / "link").symlink_to("from a")
+    (user.mount_on_host("a", uri, "--state-dir", ".goosefs/mounts") / "link").symlink_to("from a")
     user.cli("umount", "mnt")
 
-    mount = mount_on_host(user, "b", uri)
+    mount = user.mount_on_host("b", uri)
     assert "The host a has its own state" in mount.output
     (mount / "link").symlink_to("from b")
     user.cli("umount", "mnt")
 
     for host in "ab":
-        mount = mount_on_host(user, host, uri)
+        mount = user.mount_on_host(host, uri)
         assert "its own state" not in mount.output
         assert os.readlink(mount / "link") == f"from {host}"
         user.cli("umount", "mnt")
@@ -128,9 +122,9 @@ def test_each_host_of_a_shared_home_keeps_its_links(user, uri, shared_home):
 
 @needs_root
 def test_a_local_disk_keeps_its_state_when_the_hosts_name_changes(user, uri):
-    (mount_on_host(user, "container-1", uri) / "link").symlink_to("kept")
+    (user.mount_on_host("container-1", uri) / "link").symlink_to("kept")
     user.cli("umount", "mnt")
-    assert os.readlink(mount_on_host(user, "container-2", uri) / "link") == "kept"
+    assert os.readlink(user.mount_on_host("container-2", uri) / "link") == "kept"
 
 
 @pytest.mark.parametrize("pattern", ["id", "journal/**/*.log"])

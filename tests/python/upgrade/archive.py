@@ -2,8 +2,9 @@
 
 An archive holds the directories of a cluster that was killed, its under stores, and the values that the release
 reported. The family `features` has the state of feature levels up to 12. The family `secured` has that of levels 13 to
-15, some of which needs TLS, `teams` that of levels 16 to 23, and `zones` that of level 24. Each of the two `PARTS` has
-all the state of its family. The family `mount` has no parts: it is the home directory of a user of `goosefs mount`.
+15, some of which needs TLS, `teams` that of levels 16 to 23, `zones` that of level 24, and `claims` that of level 25.
+Each of the two `PARTS` has all the state of its family. The families `mount` and `hosts` have no parts. Each is the
+home directory of a user of `goosefs mount`, and that of `hosts` is shared by two hosts.
 """
 
 import json
@@ -19,8 +20,10 @@ KINDS = ("ROCKS", "HEAP", "SHARED", "BACKUP")
 SECURED_KINDS = ("ROCKS", "HEAP")
 TEAMS_KINDS = ("ROCKS", "HEAP", "BACKUP")
 ZONES_KINDS = ("ROCKS", "HEAP")
+CLAIMS_KINDS = ("SHARED", "HEAP")
 # How the mount of a store has ended.
 MOUNT_KINDS = ("UNMOUNTED", "KILLED")
+HOSTS_KIND = "UNMOUNTED"
 # The first namespace was filled before the last checkpoint, and the second after it.
 PARTS = ("checkpoint", "journal")
 

@@ -114,10 +114,13 @@ def local(binary: str, directory: Path, settings: Settings, environment: Setting
 
 
 @contextlib.contextmanager
-def shared(binary: str, directory: Path, settings: Settings, zookeeper_port: int) -> Iterator[Servers]:
+def shared(
+    binary: str, directory: Path, settings: Settings, zookeeper_port: int, environment: Settings | None = None
+) -> Iterator[Servers]:
     """Runs a master in ZooKeeper mode and a worker, and kills them at the end."""
     group = SingleSharedMaster(directory, zookeeper_port, directory / "shared", SETTINGS | settings)
     group.binary = binary
+    group.environment = clean_environment() | (environment or {})
     try:
         with working_directory(directory):
             group.start()

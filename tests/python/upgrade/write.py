@@ -2,7 +2,8 @@
 
     python -m upgrade.write RELEASE /path/to/goosefs
 
-It needs FUSE, which is the only way to create symbolic links, and Java for ZooKeeper.
+It needs FUSE, which is the only way to create symbolic links, and Java for ZooKeeper. The home directory of
+two hosts needs root and bindfs.
 """
 
 import argparse
@@ -17,7 +18,7 @@ from conftest import eventually
 from fuse.mount import Mount, why_unavailable
 from s3.gateway import MIB, Upload, read
 from stores.s3 import Bucket, Server
-from upgrade import archive, mount_records, store_mount, teams_part, zones_part
+from upgrade import archive, claims_part, mount_records, store_mount, teams_part, zones_part
 from upgrade.archive import BACKUP, CENTURY, FIRST_PART, KINDS, PARTS, STORES, USER, Json
 from upgrade.secured_group import ACTIVE_WORKER, MovableGroup
 from upgrade.secured_part import SecuredPart
@@ -257,6 +258,20 @@ def write_zones(binary: str, kind: str, settings: Settings, bucket: Bucket, targ
         archive.pack(directory, expected, target)
 
 
+def write_claims(binary: str, zookeeper_port: int | None, settings: Settings, bucket: Bucket, target: Path) -> None:
+    """Writes the kind SHARED, or HEAP if there is no ZooKeeper."""
+    with tempfile.TemporaryDirectory(prefix="goosefs-fixture-", dir="/tmp") as name:
+        directory = Path(name)
+        cluster = claims_part.site(binary, directory, settings, bucket, zookeeper_port)
+        # The master is killed first. Otherwise the open sessions would end.
+        with contextlib.ExitStack() as clients, cluster as site:
+            start_gateway(site.servers, clients)
+            expected = write_parts(
+                directory, site.servers.cli, lambda part: claims_part.ClaimsPart(site, part, clients).write()
+            )
+        archive.pack(directory, expected, target)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("release", help="the name of the fixtures' directory, such as 0.3.0")
@@ -264,21 +279,30 @@ def main() -> None:
     arguments = parser.parse_args()
     if reason := why_unavailable():
         parser.error(reason)
-    with tempfile.TemporaryDirectory() as directory, ZooKeeper(Path(directory)) as zookeeper:
+    os.environ["GOOSEFS_BIN"] = arguments.binary
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        Server("moto", Path(directory)) as store,
+        ZooKeeper(Path(directory) / "zookeeper") as zookeeper,
+    ):
         for kind in KINDS:
             target = archive.path(arguments.release, kind)
             write(arguments.binary, kind, zookeeper.port, target)
             print(f"{target}: {target.stat().st_size} bytes")
-    os.environ["GOOSEFS_BIN"] = arguments.binary
-    with tempfile.TemporaryDirectory() as directory, Server("moto", Path(directory)) as store:
         for kind in archive.SECURED_KINDS:
             write_secured(kind, Bucket(store), archive.path(arguments.release, kind, "secured"))
         for kind in archive.TEAMS_KINDS:
             write_teams(arguments.binary, kind, {}, Bucket(store), archive.path(arguments.release, kind, "teams"))
         for kind in archive.ZONES_KINDS:
             write_zones(arguments.binary, kind, {}, Bucket(store), archive.path(arguments.release, kind, "zones"))
+        for kind in archive.CLAIMS_KINDS:
+            port = zookeeper.port if kind == "SHARED" else None
+            write_claims(arguments.binary, port, {}, Bucket(store), archive.path(arguments.release, kind, "claims"))
         for kind in archive.MOUNT_KINDS:
             store_mount.write(arguments.binary, kind, Bucket(store), archive.path(arguments.release, kind, "mount"))
+        store_mount.write_hosts(
+            arguments.binary, Bucket(store), archive.path(arguments.release, archive.HOSTS_KIND, "hosts")
+        )
     mount_records.write(arguments.binary, archive.FIXTURES / arguments.release / "mount-records.bin")
 
 
