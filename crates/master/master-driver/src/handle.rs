@@ -250,13 +250,14 @@ impl Handle {
 mod tests {
     use crate::channel;
     use master_shared::config::MasterConfig;
+    use master_shared::error::Error;
     use master_shared::storage::open_namespace;
     use master_shared::{Leadership, Shared};
     use meta::{Caller, Change, Changes, Family, Key, Read, Store};
     use rpc::{SystemClock, SystemEntropy};
     use std::pin::pin;
     use std::sync::Arc;
-    use std::task::{Context, Waker};
+    use std::task::{Context, Poll, Waker};
     use std::time::Duration;
     use store::{HeapStore, MemoryDisk, RocksConfig, RocksStore};
     use types::{ClusterId, GfsPath, Monotonic};
@@ -335,7 +336,7 @@ mod tests {
         shared.set_leadership(Leadership { leads: true, lease_until: Monotonic::default() });
         assert!(change.as_mut().poll(&mut context).is_pending());
         shared.set_leadership(Leadership { leads: false, lease_until: Monotonic::default() });
-        assert!(matches!(change.poll(&mut context), std::task::Poll::Ready(Err(Error::NotLeader))));
+        assert!(matches!(change.poll(&mut context), Poll::Ready(Err(Error::NotLeader))));
         assert!(!is_sent.get());
     }
 
