@@ -4,6 +4,7 @@
 //! precedence over both. A non-empty object `a` hides the directory instead, which keeps the lookup of a file at one
 //! request. Listings follow the same rule and report the hidden side as skipped.
 
+use super::request::Head;
 use super::scan::Depth;
 use super::{Bucket, info};
 use crate::error::{Failure, UfsError, Verb};
@@ -17,19 +18,24 @@ const LOOKUPS_IN_FLIGHT: usize = 16;
 
 pub(super) async fn stat(bucket: &Bucket, key: &Key) -> Result<Option<ObjectInfo>, UfsError> {
     let verb = Verb::Stat;
-    let file = if key.is_dir() { None } else { bucket.head(verb, key).await? };
-    let file = file.map(|head| head.version).filter(|file| folder_of(file).is_none());
-    let file = file.map(|file| info(key.clone(), &file));
+    let dir = key.to_dir();
+    let head = if key.is_dir() { Ok(None) } else { bucket.head(verb, key).await };
+    let file = match head {
+        Err(denial) if is_denial(&denial) => {
+            let has_keys = Box::pin(bucket.has_dir(verb, &dir)).await;
+            return directory_despite(denial, dir, has_keys);
+        }
+        head => file_of(key, head?),
+    };
     if file.as_ref().is_some_and(|file| file.length > 0) {
         return Ok(file);
     }
-    let dir = key.to_dir();
     // An empty file and a `_$folder$` marker of the same name are both empty; the file is shown.
     let marker = async { Ok(file.is_none() && has_folder_marker(bucket, verb, &dir).await?) };
     let (has_keys, has_marker) = tokio::join!(bucket.has_dir(verb, &dir), marker);
     let has_keys = match has_keys {
         // A credential that cannot list can still read an empty file.
-        Err(error) if file.is_some() && matches!(error.failure(), Failure::Refused { .. }) => false,
+        Err(error) if file.is_some() && is_denial(&error) => false,
         other => other?,
     };
     Ok(if has_keys || dir.is_root() || has_marker? { Some(ObjectInfo::dir(dir)) } else { file })
@@ -42,12 +48,36 @@ pub(super) async fn stat_unlisted(bucket: &Bucket, key: &Key) -> Result<Option<O
     }
     let dir = key.to_dir();
     let (head, has_keys) = tokio::join!(bucket.head(Verb::Stat, key), bucket.has_dir(Verb::Stat, &dir));
-    let file = head?.map(|head| head.version).filter(|file| folder_of(file).is_none());
-    let file = file.map(|file| info(key.clone(), &file));
+    let file = match head {
+        Err(denial) if is_denial(&denial) => return directory_despite(denial, dir, has_keys),
+        head => file_of(key, head?),
+    };
     if file.as_ref().is_some_and(|file| file.length > 0) {
         return Ok(file);
     }
     Ok(if has_keys? { Some(ObjectInfo::dir(dir)) } else { file })
+}
+
+fn file_of(key: &Key, head: Option<Head>) -> Option<ObjectInfo> {
+    head.filter(|head| folder_of(&head.version).is_none()).map(|head| info(key.clone(), &head.version))
+}
+
+/// Concludes a lookup whose HEAD request was denied. A policy that allows `home/alice/*` denies the keys `home` and
+/// `home/alice`, but both directories can be listed. Without keys the denial stands, because the object may exist.
+fn directory_despite(
+    denial: UfsError,
+    dir: Key,
+    has_keys: Result<bool, UfsError>,
+) -> Result<Option<ObjectInfo>, UfsError> {
+    match has_keys {
+        Ok(true) => Ok(Some(ObjectInfo::dir(dir))),
+        Err(error) if error.kind().is_transient() => Err(error),
+        Ok(false) | Err(_) => Err(denial),
+    }
+}
+
+fn is_denial(error: &UfsError) -> bool {
+    matches!(error.failure(), Failure::Refused { .. })
 }
 
 pub(super) async fn page(

@@ -75,7 +75,7 @@ impl Bucket {
     pub(super) async fn has_dir(&self, verb: Verb, dir: &Key) -> Result<bool, UfsError> {
         match self.has_entries(verb, dir, Depth::Tree).await {
             // A policy that gives each user a folder allows the levels above it to be listed only with a delimiter.
-            Err(error) if verb == Verb::Check && matches!(error.failure(), Failure::Refused { .. }) => {
+            Err(error) if matches!(error.failure(), Failure::Refused { .. }) => {
                 Box::pin(self.has_entries(verb, dir, Depth::Level)).await
             }
             outcome => outcome,
@@ -162,7 +162,10 @@ impl Listing<'_> {
             Protocol::S3 => call,
             Protocol::Blob => call.query("restype", "container"),
         };
-        if !full_prefix.is_empty() {
+        // A policy may allow the top level only for an empty prefix, which a missing one does not match.
+        let names_empty_prefix =
+            depth == Depth::Level && bucket.provider.protocol == Protocol::S3 && bucket.provider.has_list_v2;
+        if !full_prefix.is_empty() || names_empty_prefix {
             call = call.query("prefix", &full_prefix);
         }
         if depth == Depth::Level {
