@@ -39,6 +39,20 @@ def test_a_line_is_appended_where_the_store_sends_the_object_instead_of_its_tags
     assert bucket.get("log") == base + b"line\n" and len(ignored.requests) == 1
 
 
+def test_an_append_keeps_the_headers_of_an_object_without_an_etag(mount, bucket, proxy):
+    etag = bucket.put("log", b"one\n", ContentType="text/x-log", Metadata={"origin": "etl"})["ETag"].strip('"')
+
+    def hide_etag(_, forward):
+        status, headers, body = forward()
+        return status, [header for header in headers if etag not in header[1]], body
+
+    copy_quirks.intercept(proxy, hide_etag)
+    mount.sh("echo two >>log")
+    head = bucket.head("log")
+    assert bucket.get("log") == b"one\ntwo\n"
+    assert head["ContentType"] == "text/x-log" and head["Metadata"] == {"origin": "etl"}
+
+
 def test_appends_stop_trying_parts_that_the_store_has_refused(mount, bucket, proxy):
     base = content(6 * MIB)
     bucket.put("log", base)
@@ -46,6 +60,21 @@ def test_appends_stop_trying_parts_that_the_store_has_refused(mount, bucket, pro
     mount.sh("echo one >>log; echo two >>log")
     assert bucket.get("log") == base + b"one\ntwo\n"
     assert len(refusals.requests) == 1 and not bucket.open_uploads()
+
+
+@pytest.mark.parametrize("added", [10 * MIB, 35 * MIB], ids=["at the end", "midway"])
+def test_an_append_passes_a_proxy_that_accepts_only_parts_of_the_usual_size(
+    start_cluster, start_mount, bucket, proxy, tmp_path, added
+):
+    mount = start_mount(start_cluster(flags=["--attribute=fs.s3a.fast.upload.active.blocks=1"]))
+    base = content(10 * MIB)
+    tail = content(added, 1)
+    bucket.put("log", base)
+    (tmp_path / "tail").write_bytes(tail)
+    refusals = proxy.respond("UploadPart", where=lambda request: request.request_bytes > 8 * MIB, status=413)
+    mount.sh(f"cat {tmp_path}/tail >>log")
+    assert refusals.requests and bucket.get("log") == base + tail
+    bucket.delete("log")
 
 
 def progress_checks(cluster):

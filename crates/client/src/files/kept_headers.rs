@@ -2,10 +2,11 @@
 
 use super::store_copy::is_object;
 use super::{Entry, Files, Lookup, ObjectKey, Result};
-use crate::Freshness;
+use crate::{FileStatus, Freshness};
 use futures::future::BoxFuture;
 use std::collections::BTreeMap;
-use ufs::TAGS_HEADER;
+use types::PersistenceState;
+use ufs::{StoreUri, TAGS_HEADER};
 
 type Headers = BTreeMap<String, String>;
 
@@ -32,7 +33,7 @@ impl Files {
         Box::pin(async move {
             let path = &base.status.path;
             let mut headers = base.headers.clone();
-            if is_object(&base.status) && (headers.is_none() || tags != Freshness::KNOWN) {
+            if may_have_headers(&base.status) && (headers.is_none() || tags != Freshness::KNOWN) {
                 if headers.is_some() {
                     // The master records the store's tags among the headers.
                     unless_refused(self.readable_tags(&ObjectKey { path: path.clone(), is_marker: false }).await)?;
@@ -44,6 +45,13 @@ impl Files {
             Ok(still_valid(headers.unwrap_or_default()))
         })
     }
+}
+
+/// Returns whether a file is in a bucket. Its fingerprint cannot tell, because some objects have no ETag.
+fn may_have_headers(file: &FileStatus) -> bool {
+    let is_in_bucket =
+        StoreUri::parse(&file.ufs_path).is_ok_and(|uri| uri.scheme.is_remote() && !uri.scheme.has_modes());
+    is_object(file) || (is_in_bucket && !file.folder && file.persistence == PersistenceState::Persisted)
 }
 
 /// Headers that the writer may not read must not fail its write.

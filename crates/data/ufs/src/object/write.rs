@@ -255,9 +255,14 @@ impl ObjectWriter {
 
     async fn finish_parts(&mut self) -> Result<(), UfsError> {
         if self.buffer.length() > 0 {
-            self.start_part().await?;
+            self.start_part().await.map(drop).map_err(|error| self.part_error(error))?;
         }
-        self.upload.as_mut().expect("a part was started").drain_to(0).await
+        let drained = self.upload.as_mut().expect("a part was started").drain_to(0).await;
+        drained.map_err(|error| self.part_error(error))
+    }
+
+    fn part_error(&self, error: UfsError) -> UfsError {
+        if self.prefix_bytes.is_some() { self.store.bucket.blame_copied_prefix(&self.key, error) } else { error }
     }
 
     /// Sends the last part, and completes the upload. Fails with [`is_voided`] if a new upload may succeed.
@@ -460,7 +465,7 @@ impl Writer for ObjectWriter {
         if !is_empty
             || length < COPIED_PREFIX_BYTES_MIN
             || header_tag(&expected).is_none()
-            || self.store.bucket.refuses_parts(length)
+            || self.store.bucket.refuses_prefix(&self.key, length)
         {
             return Ok(false);
         }
@@ -503,9 +508,10 @@ impl Writer for ObjectWriter {
         while !bytes.is_empty() {
             // A full part is sent only when more bytes follow, so the last part is never empty.
             if self.free_bytes() == 0 {
-                self.start_part().await?;
+                self.start_part().await.map(drop).map_err(|error| self.part_error(error))?;
             }
-            self.append(bytes.split_to(self.free_bytes().min(bytes.len()))).await?;
+            let appended = self.append(bytes.split_to(self.free_bytes().min(bytes.len()))).await;
+            appended.map_err(|error| self.part_error(error))?;
         }
         self.store.policy.count_written(count);
         self.is_usable = true;
@@ -534,7 +540,9 @@ impl Writer for ObjectWriter {
     async fn finish(&mut self) -> Result<ObjectInfo, UfsError> {
         self.begin_call()?;
         let written = if self.upload.is_some() { self.finish_multipart().await } else { self.finish_single().await };
-        self.store.bucket.part_refusal.record_plain_form(&self.key, written.is_ok());
+        if self.prefix_bytes.is_none() {
+            self.store.bucket.part_refusal.record_plain_form(&self.key, written.is_ok());
+        }
         Ok(info(self.key.clone(), &written?))
     }
 

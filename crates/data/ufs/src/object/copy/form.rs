@@ -149,8 +149,30 @@ impl Bucket {
         fall_back(error)
     }
 
+    /// Converts the failure of a part that was sent after copied ones. Such a part can be much larger than usual, and
+    /// a proxy may limit the size of a body. The earlier bytes are gone by now, so the caller has to start again.
+    pub(in crate::object) fn blame_copied_prefix(&self, key: &Key, error: UfsError) -> UfsError {
+        let may_be_too_large = match error.failure() {
+            Failure::BadRequest { .. } => is_refusal(&error),
+            Failure::Full { words } => words.starts_with("EntityTooLarge"),
+            _ => false,
+        };
+        if !may_be_too_large {
+            return error;
+        }
+        self.part_refusal.suspect(key);
+        let words = format!("it refused a part of an append ({}); write the file again", error.failure());
+        self.error(Verb::Write, key, Failure::Busy { words })
+    }
+
+    /// Returns whether an append should send the whole object of this length. Unlike a copy, it tries the plain form
+    /// with a new writer.
+    pub(in crate::object) fn refuses_prefix(&self, key: &Key, length: u64) -> bool {
+        self.refuses_parts(length) || self.part_refusal.concerns(key)
+    }
+
     /// Returns whether parts are not worth trying for an object of this length.
-    pub(in crate::object) fn refuses_parts(&self, length: u64) -> bool {
+    fn refuses_parts(&self, length: u64) -> bool {
         self.has(Quirk::NoPartCopy) || (self.may_do_without_parts(length) && self.part_refusal.is_known())
     }
 
@@ -243,6 +265,10 @@ impl PartRefusal {
 
     fn is_known(&self) -> bool {
         self.0.lock().as_ref().is_some_and(|it| it.is_confirmed && Instant::now() < it.expiry)
+    }
+
+    fn concerns(&self, key: &Key) -> bool {
+        self.0.lock().as_ref().is_some_and(|it| it.key == *key && Instant::now() < it.expiry)
     }
 
     fn forget(&self) {

@@ -223,6 +223,7 @@ impl State {
         match (parts.method.as_str(), parameter("uploadId")) {
             ("GET", None) if key.is_empty() => self.list(&query),
             ("HEAD", None) if key.is_empty() => plain(StatusCode::OK),
+            ("GET", None) if query.contains_key("tagging") => xml("<Tagging><TagSet/></Tagging>".into()),
             ("HEAD" | "GET", None) => self.get(&key, &parts.headers),
             ("PUT", None) => {
                 let body = flipped(body.concat().into(), &mut self.flip_written);
