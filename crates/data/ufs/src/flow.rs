@@ -8,6 +8,7 @@
 
 mod controller;
 mod queue;
+mod rate;
 mod sample;
 mod stragglers;
 #[cfg(test)]
@@ -19,6 +20,7 @@ pub(crate) use controller::Widths;
 use parking_lot::Mutex;
 use queue::Queue;
 pub use queue::{Priority, PriorityCell};
+use rate::ConnectionRate;
 use sample::Sample;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -42,6 +44,7 @@ struct State {
     controller: Controller,
     queue: Queue,
     stragglers: Stragglers,
+    connection_rate: ConnectionRate,
     sample: Sample,
     /// The start of `sample`, moved forward by the time in which no request was running.
     sample_start: Instant,
@@ -68,6 +71,7 @@ impl Flow {
             controller,
             queue: Queue::default(),
             stragglers: Stragglers::default(),
+            connection_rate: ConnectionRate::default(),
             sample: Sample::default(),
             sample_start: now,
             idle_since: Some(now),
@@ -79,6 +83,16 @@ impl Flow {
     /// Returns how many requests one file should have in flight.
     pub fn stream_width(&self) -> usize {
         self.stream_width.load(Ordering::Relaxed)
+    }
+
+    /// Returns the mean time until a response begins, or zero if it is unknown.
+    pub fn latency(&self) -> Duration {
+        self.state.lock().stragglers.latency()
+    }
+
+    /// Returns the rate at which the body of one response has recently arrived, or zero if it is unknown.
+    pub fn connection_bytes_per_s(&self) -> f64 {
+        self.state.lock().connection_rate.bytes_per_s()
     }
 
     /// Reports that a file waits for the store, and that only [`Flow::stream_width`] keeps it from sending more.
@@ -94,6 +108,12 @@ impl Flow {
     /// Records progress that says nothing about the speed of the network, such as a finished copy.
     pub(crate) fn record_progress(&self) {
         self.state.lock().last_progress = Some(Instant::now());
+    }
+
+    /// Keeps [`Flow::silence`] from growing beyond `limit`, on behalf of a request that is expected to be silent.
+    pub(crate) fn limit_silence(&self, limit: Duration) {
+        let progress = &mut self.state.lock().last_progress;
+        *progress = (*progress).max(Instant::now().checked_sub(limit));
     }
 
     /// Returns once no transfer has advanced for `limit` since this call.

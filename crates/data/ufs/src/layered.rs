@@ -3,16 +3,20 @@
 //! Retries only transient errors, within a retry budget. A read resumes only on the same object version, and an unknown
 //! outcome is reported as such. Deadlines measure silence, so a request that advances may take any time.
 
+mod core;
+mod limits;
 mod metrics;
+mod parts;
 mod policy;
 mod reachability;
 mod read;
 mod retry;
 mod write;
 
+use self::core::{Core, MountRates, Request};
 use crate::capability::Capabilities;
 use crate::error::{Failure, UfsError, Verb};
-use crate::flow::{Flow, Priority, PriorityCell, Role, Watch, Widths};
+use crate::flow::{Flow, Priority, PriorityCell, Widths};
 use crate::key::Key;
 use crate::rates::RateLimits;
 use crate::store::{Attributes, ObjectInfo, Page, PageToken, ReadStream, Removal, UnderStore, WriteOptions, Writer};
@@ -20,26 +24,26 @@ use crate::tags::Tags;
 use crate::upload::UploadLog;
 use crate::version::{CopySource, ObjectVersion, VersionPage, first_key};
 use async_trait::async_trait;
-use futures::future::{BoxFuture, FutureExt};
+use futures::future::BoxFuture;
+pub(crate) use limits::RequestCost;
 pub use metrics::{BUCKET_COUNT, LATENCY_BOUNDS_US, Metrics, ReadLoad, VerbCounts};
-pub(crate) use policy::RequestCost;
 pub use policy::RequestPolicy;
 pub use reachability::Reachability;
-use retry::{Backoff, RetryBudget, RetryLimit};
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
-use tokio::time::{Instant, sleep, timeout};
-use types::{Clock, Entropy, Fingerprint, Mode, MountId, RateKind, UnixMs};
+use tokio::time::timeout;
+use types::{Clock, Entropy, Fingerprint, Mode, MountId, UnixMs};
 
 /// The initial number of concurrent requests of loads and prefetch, and of uploads. Each file gets a part of them.
 const INITIAL_READ_WIDTH: usize = 2 * Flow::INITIAL_STREAM_WIDTH;
 const INITIAL_UPLOAD_WIDTH: usize = 4 * Flow::INITIAL_STREAM_WIDTH;
 /// Uploads cannot be paused, so even the slowest link runs several. One long part then does not delay all other files.
 const UPLOAD_WIDTH_MIN: usize = 4;
+/// A smaller body does not wait for its turn, because it would be done in a small part of that wait.
+const QUEUED_BYTES_MIN: u64 = 256 << 10;
 
 /// Timeouts, retry limits and concurrency limits for one store.
 #[derive(Clone, Debug)]
@@ -72,7 +76,8 @@ pub struct LayerOptions {
     pub parts_in_flight: Option<usize>,
     /// The number of concurrent ranges of one sequential reader, if a user has chosen it.
     pub ranges_in_flight: Option<usize>,
-    /// How long a request of an upload or copy to an object store is retried after its first failure.
+    /// How long a request of an upload or copy to an object store is retried after its first failure. A part that
+    /// has been delivered waits one and a half times as long for its response.
     pub write_timeout: Duration,
     /// Receives the ids of the multipart uploads with which large objects are copied.
     pub copy_log: Option<Arc<dyn UploadLog>>,
@@ -108,44 +113,6 @@ pub struct Layered {
     /// supports that.
     transfers: Option<Arc<dyn UnderStore>>,
     core: Arc<Core>,
-}
-
-struct Core {
-    uri: Arc<str>,
-    options: LayerOptions,
-    metrics: Arc<Metrics>,
-    reachability: Arc<Reachability>,
-    calls: Arc<Semaphore>,
-    streams: Arc<Semaphore>,
-    writes: Semaphore,
-    downloads: Arc<Flow>,
-    uploads: Arc<Flow>,
-    /// The store speaks HTTP, and its transport reports the bytes of each request.
-    is_observed: bool,
-    budget: RetryBudget,
-    /// Reads have a separate budget, so that many reads retrying against a failing store leave retries for writers.
-    read_budget: RetryBudget,
-    backoff: Backoff,
-    clock: Arc<dyn Clock>,
-    rates: OnceLock<MountRates>,
-}
-
-struct MountRates {
-    limits: Arc<RateLimits>,
-    mount: MountId,
-}
-
-/// The attempts made so far at one operation.
-struct Attempts {
-    count: u32,
-    started: Instant,
-}
-
-impl Attempts {
-    /// Starts the first attempt.
-    fn begin() -> Attempts {
-        Attempts { count: 1, started: Instant::now() }
-    }
 }
 
 impl Layered {
@@ -184,24 +151,7 @@ impl Layered {
         downloads: Arc<Flow>,
         uploads: Arc<Flow>,
     ) -> Layered {
-        let core = Core {
-            uri: inner.uri().into(),
-            metrics: Arc::default(),
-            reachability: Arc::default(),
-            calls: Arc::new(Semaphore::new(options.calls_max)),
-            streams: Arc::new(Semaphore::new(options.streams_max)),
-            writes: Semaphore::new(options.writes_max),
-            downloads,
-            uploads,
-            is_observed: inner.with_request_policy(RequestPolicy::default()).is_some(),
-            budget: RetryBudget::default(),
-            read_budget: RetryBudget::default(),
-            backoff: Backoff { first: options.backoff_first, max: options.backoff_max, entropy },
-            options,
-            clock,
-            rates: OnceLock::new(),
-        };
-        let core = Arc::new(core);
+        let core = Arc::new(Core::new(&*inner, options, clock, entropy, downloads, uploads));
         Layered { transfers: inner.with_request_policy(RequestPolicy(Some(core.clone()))), inner, core }
     }
 
@@ -256,7 +206,7 @@ impl Layered {
         key: &'a Key,
         operation: impl Fn() -> BoxFuture<'a, Result<T, UfsError>> + Send + Sync,
     ) -> Result<T, UfsError> {
-        self.core.call(verb, key, operation).await
+        self.core.call(Request::new(verb, key), operation).await
     }
 
     /// Retries a copy. A conflict after the first attempt has an unknown outcome: an earlier attempt may have caused
@@ -277,225 +227,6 @@ impl Layered {
             if may_be_ours { error.with_unknown_outcome() } else { error }
         })
     }
-}
-
-impl Core {
-    fn error(&self, verb: Verb, key: &Key, failure: Failure) -> UfsError {
-        UfsError::new(verb, self.uri.clone(), Some(key), failure)
-    }
-
-    /// Returns how long one attempt may be silent, and the retry limit.
-    fn limits(&self, verb: Verb) -> (Duration, RetryLimit) {
-        let options = &self.options;
-        match verb {
-            Verb::Read => (options.attempt_timeout, RetryLimit::Within(options.read_timeout)),
-            Verb::Open | Verb::Check | Verb::Stat | Verb::List => {
-                (options.attempt_timeout, RetryLimit::Attempts(options.attempts))
-            }
-            Verb::Write | Verb::Delete | Verb::MakeDir | Verb::SetAttributes => {
-                (options.attempt_timeout, RetryLimit::Attempts(options.mutation_attempts))
-            }
-            Verb::Copy | Verb::Sweep => (options.transfer_timeout, RetryLimit::Attempts(options.mutation_attempts)),
-            // A rename is not idempotent: a retry may see the result of the first attempt, or of another client's
-            // change.
-            Verb::Rename => (options.transfer_timeout, RetryLimit::Attempts(1)),
-        }
-    }
-
-    fn budget(&self, verb: Verb) -> &RetryBudget {
-        if verb == Verb::Read { &self.read_budget } else { &self.budget }
-    }
-
-    async fn throttle(&self, kind: RateKind, amount: usize) {
-        if let Some(rates) = self.rates.get() {
-            rates.limits.acquire(rates.mount, kind, amount as u64).await;
-        }
-    }
-
-    /// Returns how long a new read waits for a permit. While the store is failing, open reads keep their permits and
-    /// retry, so it waits just as long. Under a rate limit, they may be slow for any length of time.
-    fn stream_wait(&self) -> Duration {
-        let is_limited = self.rates.get().is_some_and(|rates| rates.limits.applies(rates.mount, &RateKind::ALL));
-        if is_limited { Duration::MAX } else { self.options.read_timeout }
-    }
-
-    /// Acquires a permit from `pool`, or fails with `Busy` after `limit`. A read waits for as long as others advance.
-    async fn permit(
-        &self,
-        pool: &Arc<Semaphore>,
-        limit: Duration,
-        verb: Verb,
-        key: &Key,
-    ) -> Result<OwnedSemaphorePermit, UfsError> {
-        let expiry = async {
-            match verb {
-                _ if limit == Duration::MAX => std::future::pending().await,
-                Verb::Read => self.downloads.silent_for(limit).await,
-                _ => sleep(limit).await,
-            }
-        };
-        tokio::select! {
-            biased;
-            permit = pool.clone().acquire_owned() => Ok(permit.expect("the pools are never closed")),
-            () = expiry => {
-                let remedy = self.options.limit_setting.map(|key| format!("; raise {key}")).unwrap_or_default();
-                let message = format!("the limit of concurrent requests is reached{remedy}");
-                Err(self.error(verb, key, Failure::Busy { words: message }))
-            }
-        }
-    }
-
-    /// Waits without a limit of its own: the queue is fair and every holder has a deadline.
-    async fn write_permit(&self) -> SemaphorePermit<'_> {
-        self.writes.acquire().await.expect("the pools are never closed")
-    }
-
-    /// Runs one attempt with a permit and a deadline, and records it in the metrics.
-    async fn attempt<T>(
-        &self,
-        verb: Verb,
-        key: &Key,
-        limit: Duration,
-        operation: impl Future<Output = Result<T, UfsError>>,
-    ) -> Result<T, UfsError> {
-        self.throttle(RateKind::StoreRequests, 1).await;
-        let _permit = self.permit(&self.calls, self.options.attempt_timeout, verb, key).await?;
-        let watch = Watch::new(if verb == Verb::Read { Role::Measured(self.downloads.clone()) } else { Role::None });
-        let expiry = async {
-            let silence = watch.silent_for(limit).map(|()| limit);
-            if verb == Verb::Read {
-                return silence.await;
-            }
-            let duration_max = self.options.transfer_timeout.max(limit);
-            timeout(duration_max, silence).await.unwrap_or(duration_max)
-        };
-        self.timed(verb, key, &watch, expiry, operation).await
-    }
-
-    /// Runs one request under `watch` and records it in the metrics. It fails when `expiry` returns the time waited.
-    async fn timed<T>(
-        &self,
-        verb: Verb,
-        key: &Key,
-        watch: &Watch,
-        expiry: impl Future<Output = Duration>,
-        operation: impl Future<Output = Result<T, UfsError>>,
-    ) -> Result<T, UfsError> {
-        let start_time = self.clock.monotonic();
-        self.reachability.record_request(start_time);
-        let query = matches!(verb, Verb::Stat | Verb::List).then(|| self.reachability.begin_query(start_time));
-        let operation = std::pin::pin!(operation);
-        let outcome = tokio::select! {
-            biased;
-            failure = self.reachability.wait_for_refusal() => Err(self.error(verb, key, failure)),
-            outcome = watch.scope(operation) => outcome,
-            waited = expiry => Err(self.error(verb, key, timed_out(waited))),
-        };
-        match &outcome {
-            Err(error) if matches!(error.failure(), Failure::Busy { .. }) => watch.record_throttle(),
-            Ok(_) if !self.is_observed => watch.record_response(),
-            Ok(_) | Err(_) => {}
-        }
-        if let Some(query) = query.filter(|_| outcome.is_ok()) {
-            query.succeed(self.clock.monotonic());
-        }
-        self.reachability.record_outcome(outcome.as_ref().err());
-        self.metrics.record(verb, self.clock.monotonic() - start_time, outcome.is_ok());
-        if verb == Verb::Read {
-            self.metrics.record_read(outcome.as_ref().err().map(UfsError::failure));
-        }
-        outcome
-    }
-
-    /// Runs an operation, and retries it after transient errors.
-    ///
-    /// The first attempt at a query stays open after its timeout, and may still win against the later ones. A store that
-    /// needs longer than any one attempt therefore succeeds, although a dead one fails no later.
-    async fn call<'a, T: Send + 'a>(
-        &self,
-        verb: Verb,
-        key: &'a Key,
-        operation: impl Fn() -> BoxFuture<'a, Result<T, UfsError>> + Send + Sync,
-    ) -> Result<T, UfsError> {
-        let (limit, _) = self.limits(verb);
-        let attempts = Attempts::begin();
-        let mut first = operation().fuse();
-        let outcome = match self.attempt(verb, key, limit, &mut first).await {
-            Ok(value) => Ok(value),
-            Err(error) if is_timeout(&error) && !verb.is_mutation() => tokio::select! {
-                biased;
-                Some(late) = first.map(|late| late.as_ref().err().is_none_or(is_final).then_some(late)) => {
-                    self.reachability.record_outcome(late.as_ref().err());
-                    late
-                }
-                outcome = self.retry(verb, key, attempts, error, &operation) => outcome,
-            },
-            Err(error) => {
-                drop(first);
-                self.retry(verb, key, attempts, error, &operation).await
-            }
-        };
-        outcome.inspect(|_| self.budget(verb).earn())
-    }
-
-    /// Makes the attempts that follow `error`.
-    fn retry<'a: 'b, 'b, T: Send + 'a>(
-        &'b self,
-        verb: Verb,
-        key: &'a Key,
-        mut attempts: Attempts,
-        mut error: UfsError,
-        operation: &'b (impl Fn() -> BoxFuture<'a, Result<T, UfsError>> + Send + Sync),
-    ) -> BoxFuture<'b, Result<T, UfsError>> {
-        Box::pin(async move {
-            // `Short` before any bytes is not a broken connection. The object is shorter than expected.
-            while !matches!(error.failure(), Failure::Short { .. })
-                && self.should_retry(verb, &mut attempts, &error).await
-            {
-                match self.attempt(verb, key, self.limits(verb).0, operation()).await {
-                    Ok(value) => return Ok(value),
-                    Err(next) => error = next,
-                }
-            }
-            Err(if verb.is_mutation() { mark_unknown_if_no_response(error) } else { error })
-        })
-    }
-
-    /// Returns whether to retry after this error. If so, first sleeps for the backoff delay.
-    async fn should_retry(&self, verb: Verb, attempts: &mut Attempts, error: &UfsError) -> bool {
-        self.should_retry_within(verb, self.limits(verb).1, attempts, error).await
-    }
-
-    async fn should_retry_within(
-        &self,
-        verb: Verb,
-        retry_limit: RetryLimit,
-        attempts: &mut Attempts,
-        error: &UfsError,
-    ) -> bool {
-        if self.reachability.refusal().is_some() {
-            return false;
-        }
-        // Never retry an unknown outcome blindly. The caller must check the store first.
-        if matches!(error.failure(), Failure::OutcomeUnknown { .. }) || !error.kind().is_transient() {
-            return false;
-        }
-        let next = self.backoff.next_delay(retry_limit, attempts.count, attempts.started.elapsed(), self.budget(verb));
-        let Some(delay) = next else { return false };
-        tracing::debug!(%verb, %error, "retrying an under-store request");
-        self.metrics.record_retry(verb);
-        sleep(delay).await;
-        attempts.count += 1;
-        true
-    }
-}
-
-fn is_timeout(error: &UfsError) -> bool {
-    matches!(error.failure(), Failure::TimedOut { .. })
-}
-
-fn is_final(error: &UfsError) -> bool {
-    !error.kind().is_transient()
 }
 
 pub(crate) fn timed_out(limit: Duration) -> Failure {
@@ -530,7 +261,7 @@ impl UnderStore for Layered {
     }
     async fn check(&self) -> Result<(), UfsError> {
         let root = Key::root();
-        self.core.call(Verb::Check, &root, || self.inner.check()).await
+        self.call(Verb::Check, &root, || self.inner.check()).await
     }
     async fn stat(&self, key: &Key) -> Result<Option<ObjectInfo>, UfsError> {
         self.call(Verb::Stat, key, || self.inner.stat(key)).await
@@ -542,7 +273,11 @@ impl UnderStore for Layered {
         self.call(Verb::List, dir, || self.inner.list(dir, after, limit)).await
     }
     async fn list_recursive(&self, dir: &Key, after: Option<&PageToken>, limit: usize) -> Result<Page, UfsError> {
-        self.call(Verb::List, dir, || self.inner.list_recursive(dir, after, limit)).await
+        let core = &self.core;
+        let request = Request { verb: Verb::List, key: dir, cost: RequestCost::TreePage };
+        let _slot = core.listings.enter(PriorityCell::new(Priority::Reader)).await;
+        let list = || self.inner.list_recursive(dir, after, limit);
+        core.call(request, || core.hedged(request, list)).await
     }
     async fn read(
         &self,
@@ -630,12 +365,9 @@ impl UnderStore for Layered {
     }
     async fn delete_versions(&self, objects: &[ObjectVersion]) -> Result<Vec<Result<Removal, UfsError>>, UfsError> {
         let key = first_key(objects);
-        let limit = self.core.options.transfer_timeout;
         // There is only one attempt, because the master checks its lease and the objects again before another.
-        self.core
-            .attempt(Verb::Delete, &key, limit, self.inner.delete_versions(objects))
-            .await
-            .map_err(mark_unknown_if_no_response)
+        let request = Request { verb: Verb::Delete, key: &key, cost: RequestCost::Unrepeatable };
+        self.core.call(request, || self.inner.delete_versions(objects)).await
     }
     fn as_object_store(&self) -> Option<&crate::ObjectStore> {
         self.transfers.as_ref()?.as_object_store()
@@ -648,6 +380,6 @@ impl UnderStore for Layered {
     }
     async fn sweep(&self, before: UnixMs) -> Result<u64, UfsError> {
         let root = Key::root();
-        self.core.call(Verb::Sweep, &root, || self.inner.sweep(before)).await
+        self.call(Verb::Sweep, &root, || self.inner.sweep(before)).await
     }
 }

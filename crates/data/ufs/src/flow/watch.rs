@@ -44,8 +44,11 @@ struct Shared {
 
 struct State {
     last_heard: Instant,
+    longest_silence: Duration,
     sent_bytes: u64,
     is_hedge: bool,
+    /// Set once the store has answered that it is overloaded, to the pause that it asked for.
+    requested_pause: Option<Duration>,
 }
 
 impl Watch {
@@ -56,7 +59,13 @@ impl Watch {
     /// Watches an upload whose first `repeated_bytes` have been sent before.
     pub fn repeating(role: Role, repeated_bytes: u64) -> Watch {
         let started = Instant::now();
-        let state = Mutex::new(State { last_heard: started, sent_bytes: 0, is_hedge: false });
+        let state = Mutex::new(State {
+            last_heard: started,
+            longest_silence: Duration::ZERO,
+            sent_bytes: 0,
+            is_hedge: false,
+            requested_pause: None,
+        });
         Watch(Arc::new(Shared { role, started, repeated_bytes, state }))
     }
 
@@ -81,6 +90,30 @@ impl Watch {
 
     pub fn is_hedge(&self) -> bool {
         self.0.state.lock().is_hedge
+    }
+
+    /// Notes a response that reports an overload, and asks for this pause. The request may still have been applied.
+    pub fn mark_as_throttled(&self, pause: Duration) {
+        self.0.state.lock().requested_pause = Some(pause);
+    }
+
+    pub fn is_throttled(&self) -> bool {
+        self.0.state.lock().requested_pause.is_some()
+    }
+
+    pub fn requested_pause(&self) -> Duration {
+        self.0.state.lock().requested_pause.unwrap_or_default()
+    }
+
+    /// Returns the time since the last sign of life.
+    pub fn silence(&self) -> Duration {
+        self.last_heard().elapsed()
+    }
+
+    /// Returns the longest time without a sign of life, including the current one.
+    pub fn longest_silence(&self) -> Duration {
+        let state = self.0.state.lock();
+        state.longest_silence.max(state.last_heard.elapsed())
     }
 
     /// Returns once the request has been silent for `limit` since this call.
@@ -159,7 +192,11 @@ impl Watch {
     /// Records a sign of life, and returns the time since the previous one.
     pub fn hear(&self) -> Duration {
         let now = Instant::now();
-        now.saturating_duration_since(std::mem::replace(&mut self.0.state.lock().last_heard, now))
+        let mut state = self.0.state.lock();
+        let silence = now.saturating_duration_since(state.last_heard);
+        state.last_heard = now;
+        state.longest_silence = state.longest_silence.max(silence);
+        silence
     }
 
     /// Records the bytes of a successful response as they arrive, and whether they waited for the network or for their
@@ -192,6 +229,7 @@ impl Watch {
             state.sample.bytes += bytes;
             state.sample.body_wait += waited;
             state.sample.local_wait += waited_locally;
+            state.connection_rate.record(bytes, waited + waited_locally);
         });
     }
 

@@ -1,6 +1,6 @@
 //! Atomic counters of under-store requests.
 
-use crate::error::{Failure, Verb};
+use crate::error::Verb;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -94,10 +94,10 @@ impl Metrics {
         }
     }
 
-    pub(super) fn record_read(&self, failure: Option<&Failure>) {
+    pub(super) fn record_read(&self, is_throttled: bool) {
         let mut load = self.read_load.lock();
         load.reads += 1;
-        load.throttled_reads += u64::from(matches!(failure, Some(Failure::Busy { .. })));
+        load.throttled_reads += u64::from(is_throttled);
     }
 
     pub(super) fn record_retry(&self, verb: Verb) {

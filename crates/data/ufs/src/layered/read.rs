@@ -2,40 +2,52 @@
 //!
 //! Every request after the first is pinned to one version of the object.
 
-use super::{Attempts, Core, timed_out};
+use super::core::{Core, Request};
+use super::limits::RequestCost;
+use super::retry::Attempts;
+use super::timed_out;
 use crate::error::{Failure, UfsError, Verb};
-use crate::flow::{PriorityCell, Role, Slot, Watch};
+use crate::flow::{PriorityCell, Slot, Watch};
 use crate::key::Key;
 use crate::store::{ReadStream, UnderStore};
 use bytes::Bytes;
-use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
+use futures::{FutureExt, StreamExt, TryStreamExt};
 use std::ops::Range;
+use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 use types::Fingerprint;
 
-/// No read is repeated earlier. A busy host or a lost packet can delay a response for a large part of this time.
-const STRAGGLER_FLOOR: Duration = Duration::from_millis(500);
-
 type Body = BoxStream<'static, Result<Bytes, UfsError>>;
 
-struct ResumableRead {
+/// The bytes that remain to be read.
+struct Remainder {
     core: Arc<Core>,
     inner: Arc<dyn UnderStore>,
     key: Key,
-    /// The range that remains to be read.
     range: Range<u64>,
     /// The version that all bytes must belong to: the caller's, or else the one in the first response.
     version: Option<Fingerprint>,
+}
+
+struct ResumableRead {
+    rest: Remainder,
     body: Body,
     /// The response may hold the whole object. Its checksum could not be verified across two responses.
     may_be_whole: bool,
+    has_delivered: bool,
     slot: Slot,
     _permit: OwnedSemaphorePermit,
+}
+
+struct Delivery {
+    /// `None` at the end of the range.
+    chunk: Option<Bytes>,
+    /// The response that has delivered the chunk, if it is a new one.
+    new_body: Option<Body>,
 }
 
 pub(super) async fn open(
@@ -46,136 +58,106 @@ pub(super) async fn open(
     condition: Option<&Fingerprint>,
     priority: PriorityCell,
 ) -> Result<ReadStream, UfsError> {
-    let permit = core.permit(&core.streams, core.stream_wait(), Verb::Read, key).await?;
+    let request = Request::new(Verb::Read, key);
+    let permit = core.permit(&core.streams, core.stream_wait(), request).await?;
     let slot = core.downloads.enter(priority).await;
-    let opened = core.call(Verb::Read, key, || hedged(core, &**inner, key, range.clone(), condition)).await?;
-    let fingerprint = opened.fingerprint.clone();
-    let state = ResumableRead {
-        core: core.clone(),
-        inner: inner.clone(),
-        key: key.clone(),
-        may_be_whole: range.start == 0,
-        range,
-        version: condition.cloned().or_else(|| opened.fingerprint.clone()),
-        body: opened.body,
-        slot,
-        _permit: permit,
-    };
-    Ok(ReadStream {
-        fingerprint,
-        headers: opened.headers,
-        checksum: opened.checksum,
-        body: stream::try_unfold(state, ResumableRead::next).boxed(),
-    })
+    let may_be_whole = range.start == 0;
+    let mut rest =
+        Remainder { core: core.clone(), inner: inner.clone(), key: key.clone(), range, version: condition.cloned() };
+    let send = || rest.open();
+    let opened = core.call(request, || if condition.is_some() { core.hedged(request, send) } else { send() }).await?;
+    rest.version = rest.version.or_else(|| opened.fingerprint.clone());
+    let state = ResumableRead { rest, body: opened.body, may_be_whole, has_delivered: false, slot, _permit: permit };
+    Ok(ReadStream { body: stream::try_unfold(state, ResumableRead::next).boxed(), ..opened })
 }
 
-/// Makes one attempt to open a read. If its response is late, sends it a second time and takes the earlier response.
-fn hedged<'a>(
-    core: &'a Core,
-    inner: &'a dyn UnderStore,
-    key: &'a Key,
-    range: Range<u64>,
-    condition: Option<&'a Fingerprint>,
-) -> BoxFuture<'a, Result<ReadStream, UfsError>> {
-    Box::pin(async move {
-        let watch = Watch::current().expect("an attempt has a watch");
-        let read = || inner.read(key, range.clone(), condition);
-        // A call into a file system cannot be cancelled, and HDFS chooses among replicas by itself.
-        if !core.is_observed {
-            return read().await.map(|opened| ReadStream { body: watch.observe(opened.body), ..opened });
-        }
-        tokio::select! {
-            biased;
-            outcome = read() => outcome,
-            Ok(opened) = repeat_straggler(core, key, &watch, read), if condition.is_some() => Ok(opened),
-        }
-    })
-}
+impl Remainder {
+    /// Sends one request, as part of an attempt.
+    fn open(&self) -> BoxFuture<'_, Result<ReadStream, UfsError>> {
+        Box::pin(async move {
+            let watch = Watch::current().expect("an attempt has a watch");
+            let opened = self.inner.read(&self.key, self.range.clone(), self.version.as_ref()).await?;
+            Ok(if self.core.is_observed { opened } else { ReadStream { body: watch.observe(opened.body), ..opened } })
+        })
+    }
 
-/// Sends `read` once the request of `watch` has become a straggler.
-async fn repeat_straggler<'a>(
-    core: &Core,
-    key: &Key,
-    watch: &Watch,
-    read: impl FnOnce() -> BoxFuture<'a, Result<ReadStream, UfsError>>,
-) -> Result<ReadStream, UfsError> {
-    watch.straggling(STRAGGLER_FLOOR).await;
-    core.metrics.record_retry(Verb::Read);
-    let hedge = async {
-        Watch::current().expect("an attempt has a watch").mark_as_hedge();
-        read().await
-    };
-    Box::pin(core.attempt(Verb::Read, key, core.options.attempt_timeout, hedge)).await
+    /// Sends one request, and waits for its first chunk. Headers alone do not show that it is better than another.
+    fn reopen(&self) -> BoxFuture<'_, Result<Delivery, UfsError>> {
+        Box::pin(async move {
+            let mut body = self.open().await?.body;
+            let delivery = self.receive(&mut body).await?;
+            Ok(Delivery { new_body: Some(body), ..delivery })
+        })
+    }
+
+    async fn receive(&self, body: &mut Body) -> Result<Delivery, UfsError> {
+        let chunk = body.try_next().await?;
+        if chunk.is_none() && !self.range.is_empty() {
+            return Err(self.error(Failure::Short { expected_bytes: self.range.end - self.range.start, got_bytes: 0 }));
+        }
+        Ok(Delivery { chunk, new_body: None })
+    }
+
+    fn error(&self, failure: Failure) -> UfsError {
+        self.core.error(Verb::Read, &self.key, failure)
+    }
 }
 
 impl ResumableRead {
     async fn next(mut self) -> Result<Option<(Bytes, ResumableRead)>, UfsError> {
         // A store may close a connection that is paused for long.
-        if !self.range.is_empty() && !self.may_be_whole {
+        if !self.rest.range.is_empty() && !self.may_be_whole {
             self.slot.wait_for_turn().await;
         }
-        let mut attempts = Attempts::begin();
-        loop {
-            let limit = self.core.options.attempt_timeout;
-            let error = match timeout(limit, self.next_chunk()).await {
-                Ok(Some(Ok(bytes))) => {
-                    let count = u64::try_from(bytes.len()).expect("a usize fits in u64");
-                    if count > self.range.end - self.range.start {
-                        let message = "it sent more bytes than requested".to_owned();
-                        return Err(self.error(Failure::Contradiction { words: message }));
-                    }
-                    self.range.start += count;
-                    self.core.metrics.record_bytes(Verb::Read, bytes.len());
-                    return Ok(Some((bytes, self)));
-                }
-                Ok(None) if self.range.is_empty() => return Ok(None),
-                Ok(None) => {
-                    let expected_bytes = self.range.end - self.range.start;
-                    self.error(Failure::Short { expected_bytes, got_bytes: 0 })
-                }
-                Ok(Some(Err(error))) => error,
-                Err(_) => self.error(timed_out(limit)),
-            };
-            self.core.metrics.record_error(Verb::Read);
-            self.resume(error, &mut attempts).await?;
+        let delivery = self.next_delivery().await?;
+        let Some(bytes) = delivery.chunk else { return Ok(None) };
+        if let Some(body) = delivery.new_body {
+            self.body = body;
         }
+        let count = u64::try_from(bytes.len()).expect("a usize fits in u64");
+        let rest = &mut self.rest;
+        if count > rest.range.end - rest.range.start {
+            return Err(rest.error(Failure::Contradiction { words: "it sent more bytes than requested".to_owned() }));
+        }
+        rest.range.start += count;
+        rest.core.metrics.record_bytes(Verb::Read, bytes.len());
+        self.has_delivered = true;
+        Ok(Some((bytes, self)))
     }
 
-    /// Waits for the next chunk of the body. If that straggles, a request for the remaining range may take over.
-    async fn next_chunk(&mut self) -> Option<Result<Bytes, UfsError>> {
-        let may_repeat =
-            self.core.is_observed && !self.may_be_whole && self.version.is_some() && !self.range.is_empty();
-        let ResumableRead { core, inner, key, range, version, body, .. } = self;
-        let repeat = async {
-            let watch = Watch::new(Role::Measured(core.downloads.clone()));
-            repeat_straggler(core, key, &watch, || inner.read(key, range.clone(), version.as_ref())).await
-        };
-        *body = tokio::select! {
-            biased;
-            chunk = body.next() => return chunk,
-            Ok(rest) = repeat, if may_repeat => rest.body,
-        };
-        body.next().await
-    }
-
-    /// Reopens the remaining range, retrying until the read timeout. Returns the last error if that fails.
-    async fn resume(&mut self, mut error: UfsError, attempts: &mut Attempts) -> Result<(), UfsError> {
+    /// Waits for the next chunk of the body. If that is late or fails, a request for the remainder may take over.
+    async fn next_delivery(&mut self) -> Result<Delivery, UfsError> {
+        let rest = &self.rest;
+        let core = &*rest.core;
+        let cost = RequestCost::ReadBody;
+        let request = Request { verb: Verb::Read, key: &rest.key, cost };
         // Resuming needs a remaining range and a known version. Otherwise bytes of two versions could be mixed.
-        let can_resume = !self.range.is_empty() && self.version.is_some();
-        while can_resume && self.core.should_retry(Verb::Read, attempts, &error).await {
-            let rest = hedged(&self.core, &*self.inner, &self.key, self.range.clone(), self.version.as_ref());
-            match self.core.attempt(Verb::Read, &self.key, self.core.options.attempt_timeout, rest).await {
-                Ok(opened) => {
-                    self.body = opened.body;
-                    return Ok(());
+        let can_resume = !rest.range.is_empty() && rest.version.is_some();
+        let may_repeat = can_resume && core.is_observed && !self.may_be_whole;
+        let attempts = Attempts::begin();
+        let limit = if can_resume { core.silence_limit(cost, &attempts) } else { cost.limits(&core.options).total };
+        let reopen = || rest.reopen();
+        let repeat = async { core.repeat_straggler(request, &Watch::new(core.role(cost)), &reopen).await };
+        let mut current = pin!(rest.receive(&mut self.body).fuse());
+        let outcome = tokio::select! {
+            biased;
+            outcome = timeout(limit, &mut current) => outcome.unwrap_or_else(|_| Err(rest.error(timed_out(limit)))),
+            Ok(delivery) = repeat, if may_repeat => Ok(delivery),
+        };
+        let error = match outcome {
+            Ok(delivery) => {
+                // Later chunks follow quickly even from a store that is slow to begin.
+                if !self.has_delivered && attempts.started.elapsed() < core.options.attempt_timeout {
+                    core.recent_timeouts.record_quick_answer(cost);
                 }
-                Err(next_error) => error = next_error,
+                return Ok(delivery);
             }
+            Err(error) => error,
+        };
+        core.metrics.record_error(Verb::Read);
+        if !can_resume {
+            return Err(error);
         }
-        Err(error)
-    }
-
-    fn error(&self, failure: Failure) -> UfsError {
-        self.core.error(Verb::Read, &self.key, failure)
+        Box::pin(core.retry(request, attempts, error, current, || core.hedged(request, reopen))).await
     }
 }

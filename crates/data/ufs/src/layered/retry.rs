@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use tokio::time::Instant;
 use types::Entropy;
 
 /// Cost of one retry in tokens, where a success earns one token. Once the budget is exhausted, this allows one retry
@@ -10,6 +11,38 @@ use types::Entropy;
 const RETRY_COST: u64 = 10;
 /// Capacity of the budget: 100 consecutive retries.
 const BUDGET_MAX: u64 = 100 * RETRY_COST;
+/// The longest `Retry-After` that is honoured.
+const REQUESTED_PAUSE_MAX: Duration = Duration::from_secs(10);
+
+/// The attempts made so far at one request.
+pub(super) struct Attempts {
+    /// The attempts of the retry period, including the current one.
+    pub count: u32,
+    /// The start of the retry period.
+    pub started: Instant,
+    /// The attempts that timed out and were cancelled.
+    pub timeouts: u32,
+    /// The sum of the waits that ended in a timeout.
+    pub silence: Duration,
+    /// The most bytes that an attempt has sent.
+    pub sent_bytes: u64,
+    /// The `Retry-After` of the last response, or zero.
+    pub requested_pause: Duration,
+}
+
+impl Attempts {
+    /// Starts the first attempt.
+    pub fn begin() -> Attempts {
+        Attempts {
+            count: 1,
+            started: Instant::now(),
+            timeouts: 0,
+            silence: Duration::ZERO,
+            sent_bytes: 0,
+            requested_pause: Duration::ZERO,
+        }
+    }
+}
 
 /// A token bucket that keeps retries from multiplying the load on a failing store.
 pub(super) struct RetryBudget(AtomicU64);
@@ -40,6 +73,17 @@ pub(super) enum RetryLimit {
     Attempts(u32),
     /// Attempts may start within this time of the first. When the budget is exhausted, they use the maximum backoff.
     Within(Duration),
+}
+
+impl RetryLimit {
+    /// Shortens the pause that a store has asked for, so that the next attempt still starts within the limit.
+    pub fn bound_pause(self, requested: Duration, elapsed: Duration) -> Duration {
+        let remaining = match self {
+            RetryLimit::Attempts(_) => Duration::MAX,
+            RetryLimit::Within(limit) => limit.saturating_sub(elapsed),
+        };
+        requested.min(REQUESTED_PAUSE_MAX).min(remaining)
+    }
 }
 
 pub(super) struct Backoff {

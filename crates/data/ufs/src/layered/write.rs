@@ -1,6 +1,8 @@
 //! Adds deadlines to writes, and retries them where that is safe.
 
-use super::{Attempts, Core, mark_unknown_if_no_response, timed_out};
+use super::core::{Core, Request};
+use super::retry::Attempts;
+use super::{mark_unknown_if_no_response, timed_out};
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
 use crate::store::{Condition, ObjectInfo, UnderStore, WriteOptions, Writer};
@@ -26,7 +28,7 @@ pub(super) async fn begin(
     key: &Key,
     options: WriteOptions,
 ) -> Result<Box<dyn Writer>, UfsError> {
-    let writer = core.call(Verb::Write, key, || inner.write(key, options.clone())).await?;
+    let writer = core.call(Request::new(Verb::Write, key), || inner.write(key, options.clone())).await?;
     Ok(Box::new(LayeredWriter { core: core.clone(), key: key.clone(), inner: Some(writer) }))
 }
 
@@ -76,7 +78,7 @@ impl Writer for LayeredWriter {
                 }
                 Ok(Err(error)) => {
                     self.core.metrics.record_error(Verb::Write);
-                    if !self.core.should_retry(Verb::Write, &mut attempts, &error).await {
+                    if !self.core.should_retry(Request::new(Verb::Write, &self.key), &mut attempts, &error).await {
                         self.inner = Some(writer);
                         return Err(error);
                     }
@@ -124,7 +126,7 @@ impl Writer for LayeredWriter {
             if is_unknown && error.is_changed() {
                 return Err(error.with_unknown_outcome()); // an earlier attempt may have changed the object
             }
-            if !self.core.should_retry(Verb::Write, &mut attempts, &error).await {
+            if !self.core.should_retry(Request::new(Verb::Write, &self.key), &mut attempts, &error).await {
                 let is_final = !error.kind().is_transient();
                 self.inner = (!is_final).then_some(writer);
                 return Err(mark_unknown_if_no_response(error));

@@ -73,6 +73,7 @@ const BUCKET_CODES: &[&str] = &[
 ];
 const FULL_CODES: &[&str] =
     &["QuotaExceeded", "XMinioStorageFull", "InsufficientStorage", "EntityTooLarge", "AccountProblem"];
+/// Error codes with which a store refuses a request for now, without applying it. Any other 503 has an unknown outcome.
 const BUSY_CODES: &[&str] = &[
     "SlowDown",
     "SlowDownRead",

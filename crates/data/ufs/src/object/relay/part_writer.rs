@@ -29,8 +29,8 @@ const BUFFERED_BYTES_MAX: u64 = 128 << 20;
 const QUEUED_CHUNKS: usize = 2;
 /// How long the store may accept no data before the live request is abandoned.
 const STALL_TIMEOUT: Duration = Duration::from_secs(15);
-/// How long the store may take to respond after the last byte.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the store may take to respond after the last byte. A proxy may have buffered the whole part.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Whether a bucket confirms live requests. It does not if its ETags are no MD5 sums, as with KMS encryption, or if it
 /// demands a checksum in advance, as with Object Lock.
