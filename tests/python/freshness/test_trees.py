@@ -123,6 +123,7 @@ def test_one_stalled_page_does_not_hold_up_a_pass(cluster, bucket, proxy):
     bucket.put_many(dict.fromkeys(keys, b"x"))
     cluster.cli("fs", "loadMetadata", "-R", "/data")
     client = expire(cluster, proxy)
+    proxy.serves_hedges = True
     with proxy.hold("ListObjects", where=lambda request: request.query["max-keys"] == "1000", times=1) as stalled:
         assert all(map(client.status, keys))
         assert len(stalled.wait()) == 1 and len(pages(proxy)) == 2
@@ -136,6 +137,7 @@ def test_lookups_keep_the_bound_while_a_page_fails(cluster, bucket, proxy, fault
     cluster.cli("fs", "loadMetadata", "-R", "/data")
     bucket.put(keys[LOOKUPS_PER_LISTING], b"longer")
     client = expire(cluster, proxy)
+    proxy.serves_hedges = True
     with getattr(proxy, fault)("ListObjects") as listings:
         lengths = [client.status(key).length for key in keys[: LOOKUPS_PER_LISTING + 2]]
         assert len(listings.wait(requests)) == requests

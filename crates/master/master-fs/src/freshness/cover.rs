@@ -164,17 +164,8 @@ impl FileSystem {
         after: &str,
         limit: usize,
     ) -> Result<Comparison, Error> {
-        self.load_listing(reconciler, Comparison::list(reconciler, scope, after, limit)).await
-    }
-
-    /// Waits for the page that `listing` requests, and makes the namespace agree with it.
-    pub(super) async fn load_listing(
-        &self,
-        reconciler: &Reconciler,
-        listing: impl Future<Output = Result<Comparison, Error>>,
-    ) -> Result<Comparison, Error> {
         self.shared().metrics.listed_pages.fetch_add(1, Ordering::Relaxed);
-        let mut page = self.with_request_timeout(listing).await??;
+        let mut page = self.with_request_timeout(Comparison::list(reconciler, scope, after, limit)).await??;
         page.load(None).await?;
         self.checks.renewals.record_success(reconciler.mount.id);
         Ok(page)

@@ -108,13 +108,9 @@ impl Bets {
     pub fn place(&mut self, mount: MountId) -> bool {
         let is_solvent = self.is_solvent(mount);
         if is_solvent {
-            self.pay_for_listing(mount);
+            self.earn(mount, -LISTING);
         }
         is_solvent
-    }
-
-    pub fn pay_for_listing(&mut self, mount: MountId) {
-        self.earn(mount, -LISTING);
     }
 
     /// Records a recheck in a directory with this many entries, and returns whether to list the page for it. Lookups

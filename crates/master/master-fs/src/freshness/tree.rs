@@ -1,10 +1,10 @@
 //! Rechecks the files of many directories together, by recursive pages of a bucket's listing.
 //!
 //! The pages are tasks of the store's renewal queue. A caller that gives up on a slow one sends a lookup instead, and
-//! the page still serves later calls. A page whose request stalls is requested once more.
+//! the page still serves later calls.
 
 use super::bound::Bound;
-use super::compare::{Comparison, PAGE_KEYS, Scope};
+use super::compare::PAGE_KEYS;
 use super::cover::recursive_scope;
 use super::price::LISTED_ENTRIES_MIN;
 use super::recheck::ignore_refusal;
@@ -20,8 +20,6 @@ use types::{MountId, Quirk};
 
 /// How long a call waits for pages. It leaves time for a lookup before the store counts as slow.
 const PAGE_WAIT: Duration = Duration::from_secs(1);
-/// How long a page waits for the store before it sends a second request.
-const PAGE_STALL: Duration = Duration::from_secs(2);
 /// Maximum number of spans that one call waits for.
 const SPANS_PER_CALL: usize = 4;
 
@@ -110,28 +108,6 @@ impl FileSystem {
         let reconciler = Reconciler::new(self.clone(), root.mount.clone());
         let scope = recursive_scope(&reconciler, &root.spot.path);
         let after = format!("{}{}", scope.key, survey.due_after);
-        let listing = Box::pin(self.list_with_repetition(&reconciler, &scope, &after));
-        ignore_refusal(Box::pin(self.load_listing(&reconciler, listing)).await).map(drop)
-    }
-
-    /// Lists a page. If the request stalls, returns the earlier of its response and that of a second request.
-    async fn list_with_repetition(
-        &self,
-        reconciler: &Reconciler,
-        scope: &Scope,
-        after: &str,
-    ) -> Result<Comparison, Error> {
-        let list = || Box::pin(Comparison::list(reconciler, scope, after, PAGE_KEYS));
-        let repetition = async {
-            self.shared().sleep(PAGE_STALL).await;
-            // The debt delays further bets, so a store that always lists slowly does not cost more than direct reads.
-            self.checks.bets.lock().pay_for_listing(reconciler.mount.id);
-            list().await
-        };
-        tokio::select! {
-            biased;
-            listed = list() => listed,
-            Ok(page) = repetition => Ok(page),
-        }
+        ignore_refusal(Box::pin(self.load_page(&reconciler, &scope, &after, PAGE_KEYS)).await).map(drop)
     }
 }
