@@ -6,7 +6,7 @@ use crate::error::Result;
 use crate::node::Node;
 use crate::recovery::record::HandleRecord;
 use crate::recovery::{Change, Kind, Records};
-use crate::vfs::{Actor, Listing, Preread, Reading};
+use crate::vfs::{Actor, Listing, Preread, Reading, TimedOutReads};
 use client::{FileSystem, Integrity};
 use fuser::{Errno, FileHandle};
 use parking_lot::Mutex;
@@ -32,6 +32,7 @@ pub(crate) struct Handle {
     pub used: Mutex<Instant>,
     pub preread: Mutex<Option<Preread>>,
     pub reading: tokio::sync::Mutex<Option<Reading>>,
+    pub timed_out_reads: Mutex<Option<TimedOutReads>>,
     pub listing: Arc<tokio::sync::Mutex<Listing>>,
 }
 
@@ -73,10 +74,22 @@ impl Handles {
         state.overwriters += u32::from(open.overwrites);
         records.save_node(&node, &mut state, [Change::put(Kind::Handle, id.0, &open)]);
         drop(state);
-        let (opened, failure) = (Instant::now(), Mutex::new(open.failure.map(Errno::from_i32)));
-        let (used, (drops_pages, preread, reading, listing)) = (Mutex::new(opened), Default::default());
-        let handle =
-            Handle { id, node, fs, open, failure, integrity, drops_pages, opened, used, preread, reading, listing };
+        let opened = Instant::now();
+        let handle = Handle {
+            id,
+            node,
+            fs,
+            failure: Mutex::new(open.failure.map(Errno::from_i32)),
+            open,
+            integrity,
+            drops_pages: AtomicBool::new(false),
+            opened,
+            used: Mutex::new(opened),
+            preread: Mutex::default(),
+            reading: tokio::sync::Mutex::default(),
+            timed_out_reads: Mutex::default(),
+            listing: Arc::default(),
+        };
         self.open.lock().entry(id).insert_entry(Arc::new(handle)).get().clone()
     }
 

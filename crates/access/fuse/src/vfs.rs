@@ -19,6 +19,7 @@ mod passthrough;
 mod paths;
 mod permissions;
 mod read;
+mod read_timeout;
 mod refusals;
 mod rename;
 mod reopen;
@@ -36,6 +37,7 @@ pub(crate) use names::NewMode;
 pub(crate) use open::Opened;
 pub(crate) use passthrough::{Backing, Passthrough};
 pub(crate) use read::{ReadRequest, Reading};
+pub(crate) use read_timeout::TimedOutReads;
 pub(crate) use verify::Preread;
 pub(crate) use write::WriteKind;
 

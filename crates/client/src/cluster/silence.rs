@@ -6,9 +6,9 @@
 
 use super::workers::Workers;
 use crate::WorkerStatus;
-use futures::future::BoxFuture;
-use proto::admin::StoreProgressRequest;
+use futures::future::{BoxFuture, join_all};
 use proto::admin::worker_admin_client::WorkerAdminClient;
+use proto::admin::{StoreProgressRequest, StoreProgressResponse};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
@@ -52,11 +52,30 @@ impl Workers {
     }
 
     /// Returns how long `traffic` has not advanced, or `None` if the worker cannot tell. Workers before 0.6.0 cannot.
-    pub(crate) fn store_silence<'a>(
+    pub(crate) async fn store_silence(&self, worker: &WorkerStatus, traffic: StoreTraffic) -> Option<Duration> {
+        self.store_progress(worker, traffic).await?.silent_ms.map(Duration::from_millis)
+    }
+
+    /// Returns once the workers report that `traffic` has advanced on none of them for `limit`. They are first asked
+    /// after that time. Never returns while no worker responds.
+    pub(crate) async fn wait_for_standstill(&self, traffic: StoreTraffic, limit: Duration) {
+        let mut remaining = limit;
+        while !remaining.is_zero() {
+            sleep(remaining).await;
+            let live = self.last_list();
+            let workers = live.iter().flat_map(|live| &live.members);
+            let requests: Vec<_> = workers.map(|worker| self.store_progress(worker, traffic)).collect();
+            let reports = join_all(requests).await.into_iter().flatten();
+            let silence = reports.map(|report| report.silent_ms.map_or(Duration::MAX, Duration::from_millis)).min();
+            remaining = limit.saturating_sub(silence.unwrap_or_default());
+        }
+    }
+
+    fn store_progress<'a>(
         &'a self,
         worker: &'a WorkerStatus,
         traffic: StoreTraffic,
-    ) -> BoxFuture<'a, Option<Duration>> {
+    ) -> BoxFuture<'a, Option<StoreProgressResponse>> {
         Box::pin(async move {
             let request = match traffic {
                 StoreTraffic::None => return None,
@@ -72,7 +91,7 @@ impl Workers {
                 for _ in 0..2 {
                     let connection = self.grpc_connection(worker).await.ok()?;
                     match WorkerAdminClient::new(connection.service()).store_progress(request).await {
-                        Ok(response) => return response.into_inner().silent_ms.map(Duration::from_millis),
+                        Ok(response) => return Some(response.into_inner()),
                         Err(status) => self.record_failure(worker, Some(&connection), &status),
                     }
                 }

@@ -1,7 +1,9 @@
 //! The one rule for repeating a read after all of its sources have failed.
 
+use crate::cluster::silence::StoreTraffic;
 use crate::resumable::policy::RETRY;
-use crate::{Error, FileSystem, Result};
+use crate::{Error, FileStatus, FileSystem, Result};
+use futures::future::BoxFuture;
 use rpc::SystemEntropy;
 use std::cell::Cell;
 use std::pin::pin;
@@ -33,6 +35,12 @@ impl FileSystem {
     #[doc(hidden)]
     pub fn read_retry(&self) -> ReadRetry {
         ReadRetry { time: self.read_retry_time, failing_since: OnceLock::new() }
+    }
+
+    /// Returns once no worker has received anything from the store of `file` for `limit`, and not before that time.
+    #[doc(hidden)]
+    pub fn wait_for_silent_store(&self, file: &FileStatus, limit: Duration) -> BoxFuture<'_, ()> {
+        Box::pin(self.shared.workers.wait_for_standstill(StoreTraffic::Download { mount_id: file.mount_id }, limit))
     }
 }
 

@@ -13,6 +13,7 @@ use client::files::Entry;
 use client::read_ahead::{StreamPolicy, StreamReadAhead};
 use fuser::{Errno, FileHandle};
 use std::ops::Range;
+use std::pin::pin;
 use std::sync::Arc;
 use tokio::sync::RwLockReadGuard;
 
@@ -64,9 +65,10 @@ impl Vfs {
         let committed_end = changes.map_or(end, |changes| changes.local_start().clamp(offset, end));
         let mut parts = Vec::new();
         if offset < committed_end {
+            let read = pin!(self.read_committed(&handle, &entry, offset..committed_end, is_direct));
             parts = tokio::select! {
                 biased;
-                read = self.read_committed(&handle, &entry, offset..committed_end, is_direct) => {
+                read = self.with_read_timeout(&handle, &entry.status, offset..committed_end, read) => {
                     self.check_integrity(&handle).and(read)?
                 }
                 // A read of data that never returns would otherwise hold its memory for good.
