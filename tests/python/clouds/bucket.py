@@ -97,6 +97,9 @@ class MockBucket(Proxy):
                 return self._list(request.query)
             case "GetObject" | "HeadObject":
                 return self._read(request, self._find(request.key, None))
+            case "GetObjectTagging":
+                self._find(request.key, None)
+                return document("Tagging", element("TagSet"))
             case "PutObject" | "CopyObject" if source := self._source(request):
                 replaces = request.headers[f"{self.prefix}metadata-directive"] == "REPLACE"
                 copy = self.put(request.key, source.data, self._metadata(request) if replaces else source.metadata)
@@ -138,7 +141,7 @@ class MockBucket(Proxy):
         headers = found.metadata | self.version_headers(found)
         headers |= {"last-modified": email.utils.format_datetime(found.time, True), "content-length": length}
         if "range" not in request.headers:
-            return 200, headers, found.data
+            return 200, headers, b"" if request.method == "HEAD" else found.data
         span = byte_range(request.headers["range"])
         require(span.start < length, 416, "InvalidRange")
         headers["content-range"] = f"bytes {span.start}-{min(span.stop, length) - 1}/{length}"
