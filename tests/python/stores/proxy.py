@@ -255,9 +255,12 @@ class Handler(http.server.BaseHTTPRequestHandler):
             self.send_header("Content-Length", len(body))
         self.end_headers()
         if not is_head:
-            self.wfile.write(body)
+            self.send_body(body)
 
     do_DELETE = do_GET = do_HEAD = do_POST = do_PUT = relay
+
+    def send_body(self, body):
+        self.wfile.write(body)
 
     def read_body(self):
         if self.headers.get("transfer-encoding") != "chunked":
@@ -275,6 +278,6 @@ class Handler(http.server.BaseHTTPRequestHandler):
         return data
 
 
-def error_response(status, code):
+def error_response(status: int, code: str) -> tuple[int, list[tuple[str, str]], bytes]:
     body = f"<Error><Code>{code}</Code><Message>{code} (injected by the test)</Message></Error>"
     return status, [("Content-Type", "application/xml")], body.encode()

@@ -25,12 +25,12 @@ def is_conditional(request):
     return "if-match" in request.headers or "if-none-match" in request.headers
 
 
+def is_quoted(request):
+    return '"' in request.headers.get("if-match", "")
+
+
 def match_only_unquoted_etags(proxy):
     """As Ceph does."""
-
-    def is_quoted(request):
-        return '"' in request.headers.get("if-match", "")
-
     return proxy.refuse(WRITES, where=is_quoted, status=412, code="PreconditionFailed")
 
 
