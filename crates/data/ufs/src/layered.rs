@@ -86,7 +86,7 @@ pub struct LayerOptions {
 impl Default for LayerOptions {
     fn default() -> LayerOptions {
         LayerOptions {
-            attempt_timeout: Duration::from_secs(15),
+            attempt_timeout: default_attempt_timeout(),
             transfer_timeout: Duration::from_secs(120),
             // Together with the last attempt, this stays below one minute, a common client timeout for a silent worker.
             read_timeout: Duration::from_secs(40),
@@ -104,6 +104,15 @@ impl Default for LayerOptions {
             copy_log: None,
         }
     }
+}
+
+/// A test build takes `GOOSEFS_TEST_ATTEMPT_SECONDS` instead, so that a store need not be as late to exceed it.
+fn default_attempt_timeout() -> Duration {
+    #[cfg(feature = "test-support")]
+    if let Ok(seconds) = std::env::var("GOOSEFS_TEST_ATTEMPT_SECONDS") {
+        return Duration::from_secs(seconds.parse().expect("a test sets a number"));
+    }
+    Duration::from_secs(15)
 }
 
 /// Wraps a store with timeouts, retries, concurrency limits and metrics.

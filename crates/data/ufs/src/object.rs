@@ -108,6 +108,8 @@ struct Bucket {
     provider: &'static Provider,
     learned: LearnedQuirks,
     known_order: order::KnownOrder,
+    /// The store has answered ListObjectsV2 as if it were the first version.
+    ignores_list_v2: AtomicBool,
     /// Empty until it is known whether a COS bucket or an Azure account has real directories.
     is_accelerated: OnceCell<bool>,
     /// The credential suits GCS's JSON API, which has not yet refused to list folders.
@@ -157,6 +159,7 @@ impl ObjectStore {
             is_accelerated: OnceCell::new_with(is_accelerated),
             exclusive_creates: exclusive::ExclusiveCreates::default(),
             part_etags: parking_lot::Mutex::default(),
+            ignores_list_v2: AtomicBool::new(false),
             part_refusal: copy::PartRefusal::default(),
             copy_progress: copy::CopyProgress::default(),
             may_list_folders,
@@ -348,7 +351,8 @@ fn info(key: Key, version: &ObjectVersion) -> ObjectInfo {
 fn fingerprint_of(tag: Option<&str>, mtime_ns: Option<i128>, length: u64) -> Option<Fingerprint> {
     match tag.map(bare_tag).filter(|tag| !tag.is_empty()) {
         Some(tag) => Some(Fingerprint::Etag(tag)),
-        None => mtime_ns.map(|mtime_ns| Fingerprint::Stamp { mtime_ns, length }),
+        // A listing has milliseconds, but a lookup of the same version has only seconds.
+        None => mtime_ns.map(|time| Fingerprint::Stamp { mtime_ns: time - time.rem_euclid(1_000_000_000), length }),
     }
 }
 

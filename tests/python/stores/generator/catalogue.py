@@ -43,23 +43,20 @@ class Quirk:
     install: Callable[[Setup], Rule]
     # The existing objects then have no tags, because no client could keep them.
     hides_tags: bool
-    # A quirk that a mount is known not to survive is in no seed. It can still be named for a run.
-    is_dealt: bool
 
 
 QUIRKS: list[Quirk] = []
 
 
-def quirk(hides_tags: bool = False, is_dealt: bool = True) -> Callable[[Callable[[Setup], Rule]], None]:
+def quirk(hides_tags: bool = False) -> Callable[[Callable[[Setup], Rule]], None]:
     """Registers a quirk. A request meets the quirks in the order of this file."""
-    return lambda install: QUIRKS.append(Quirk(install.__name__, install, hides_tags, is_dealt))
+    return lambda install: QUIRKS.append(Quirk(install.__name__, install, hides_tags))
 
 
 def quirks_of(seed: int) -> list[Quirk]:
     """Draws separately for each quirk, so that a new quirk does not change the others of a seed."""
     deal, hand = divmod(seed, SEEDS_PER_DEAL)
-    dealt = [quirk for quirk in QUIRKS if quirk.is_dealt]
-    return [quirk for quirk in dealt if random.Random(f"{deal} {quirk.name}").randrange(SEEDS_PER_DEAL) == hand]
+    return [quirk for quirk in QUIRKS if random.Random(f"{deal} {quirk.name}").randrange(SEEDS_PER_DEAL) == hand]
 
 
 def refusing(status: int, code: str) -> Layer:
@@ -383,12 +380,9 @@ def start_after_ignored(setup: Setup) -> Rule:
     return setup.store.add_layer("ListObjects", ignoring_query("start-after"))
 
 
-@quirk(is_dealt=False)
+@quirk()
 def list_version_1(setup: Setup) -> Rule:
-    """Older versions of Ceph and Swift answer ListObjectsV2 as if it were ListObjects.
-
-    An open fault: a mount never gets past the first page, because it does not send `marker`.
-    """
+    """Older versions of Ceph and Swift answer ListObjectsV2 as if it were ListObjects."""
     return setup.store.add_layer("ListObjects", ignoring_query("list-type", "start-after", "continuation-token"))
 
 

@@ -29,6 +29,8 @@ SHOWN_REQUESTS_MAX = 40
 # A mount can take minutes to give up an operation, so a run ends after this many.
 MOUNT_FAILURES_MAX = 3
 OPERATION_SECONDS_MAX = 900
+# How long a request of the mount may be silent by default.
+ATTEMPT_SECONDS = 15
 
 
 @dataclasses.dataclass(frozen=True)
@@ -182,7 +184,10 @@ def compare(server: Server, home: Path, seed: int, quirks: list[Quirk], scale: S
         for side in (theirs, ours):
             stack.callback(side.free_space)
             side.fill(operations)
-        output = Account(home, ours.store.endpoint).cli("mount", f"s3://{ours.bucket.name}", "mnt", *scale.mount_flags)
+        account = Account(home, ours.store.endpoint)
+        if scale.time_factor != 1:
+            account.environment["GOOSEFS_TEST_ATTEMPT_SECONDS"] = str(round(ATTEMPT_SECONDS * scale.time_factor))
+        output = account.cli("mount", f"s3://{ours.bucket.name}", "mnt", *scale.mount_flags)
         mount = stack.enter_context(contextlib.closing(LongLivedMount(home / "mnt", output)))
         # Both clients mostly wait for their stores, so they run at the same time.
         with ThreadPoolExecutor(1) as pool:

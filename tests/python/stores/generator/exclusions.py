@@ -37,12 +37,4 @@ EXCLUSIONS = [
         operation="append-.*",
         aspect="ContentDisposition",
     ),
-    Exclusion(
-        name="listed time",
-        reason="An open fault: without an ETag, the time identifies a version, and a listing's time has milliseconds "
-        "that a lookup's lacks. The rename takes that for a change, and fails.",
-        quirk="no_etags",
-        operation="rename-directory",
-        aspect="success",
-    ),
 ]

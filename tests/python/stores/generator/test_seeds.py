@@ -15,7 +15,9 @@ from stores.generator.scale import REAL, SCALED
 
 # In this deal, no quirk keeps the requests from another one.
 SCALED_SEEDS = range(23404, 23404 + SEEDS_PER_DEAL)
-REAL_SEEDS = range(rounds(2 * SEEDS_PER_DEAL))
+# A seed takes minutes, so it stands for many rounds of another random test.
+ROUNDS_PER_SEED = 10
+REAL_SEEDS = range(max(SEEDS_PER_DEAL, rounds(0) // ROUNDS_PER_SEED))
 # A run in which boto3 finishes fewer operations proves too little.
 COMPARED_OPERATIONS_MIN = 8
 
@@ -29,9 +31,9 @@ def check(minio_server, tmp_path, request):
     if reason := why_unavailable():
         pytest.skip(reason)
 
-    def run(seed, scale):
+    def run(seed, scale, names=None):
         quirks = quirks_of(seed)
-        if names := os.environ.get("GOOSEFS_TEST_QUIRKS"):
+        if names := names or os.environ.get("GOOSEFS_TEST_QUIRKS"):
             quirks = [quirk for quirk in QUIRKS if quirk.name in names.split(",")]
             assert len(quirks) == len(names.split(",")), f"unknown quirk among {names}"
         heading = f"seed {seed} with {','.join(quirk.name for quirk in quirks)}"
@@ -47,8 +49,7 @@ def check(minio_server, tmp_path, request):
 
 
 def test_the_scaled_seeds_have_every_quirk():
-    dealt = {quirk.name for quirk in QUIRKS if quirk.is_dealt}
-    assert {quirk.name for seed in SCALED_SEEDS for quirk in quirks_of(seed)} == dealt
+    assert {quirk for seed in SCALED_SEEDS for quirk in quirks_of(seed)} == set(QUIRKS)
 
 
 @pytest.mark.parametrize("seed", chosen(SCALED_SEEDS))
@@ -56,6 +57,10 @@ def test_a_mount_matches_boto3_with_small_files_and_short_delays(check, seed):
     report = check(seed, SCALED)
     if seed in SCALED_SEEDS:
         assert not report.idle_quirks, "these quirks have met no request; choose another deal"
+
+
+def test_a_mount_lists_and_renames_many_pages_of_an_old_store(check):
+    check(0, SCALED, "list_version_1,short_pages,no_etags")
 
 
 @pytest.mark.full

@@ -14,6 +14,7 @@ use crate::version::{ObjectVersion, VERSION_BATCH_MAX, VersionPage};
 use async_trait::async_trait;
 use futures::future::BoxFuture;
 use http::Method;
+use std::sync::atomic::Ordering;
 
 /// The smallest page size to request. With `max-keys=1`, MinIO returns a directory's marker object and claims that
 /// nothing follows it.
@@ -157,11 +158,9 @@ impl Listing<'_> {
         let Listing { bucket, verb, prefix, depth } = *self;
         let full_prefix = format!("{}{prefix}", bucket.prefix);
         let mut call = bucket.bucket_call(verb, Method::GET, prefix);
-        call = match bucket.provider.protocol {
-            Protocol::S3 if bucket.provider.has_list_v2 => call.query("list-type", "2"),
-            Protocol::S3 => call,
-            Protocol::Blob => call.query("restype", "container"),
-        };
+        if bucket.provider.protocol == Protocol::Blob {
+            call = call.query("restype", "container");
+        }
         // A policy may allow the top level only for an empty prefix, which a missing one does not match.
         let names_empty_prefix =
             depth == Depth::Level && bucket.provider.protocol == Protocol::S3 && bucket.provider.has_list_v2;
@@ -217,17 +216,38 @@ impl name_order::Levels for Listing<'_> {
 /// Sends `base`, which has the prefix and the delimiter, as ListObjects. Returns full keys.
 async fn list_objects(base: &Call<'_>, position: &Position, max_keys: usize) -> Result<Response, UfsError> {
     let bucket = base.bucket;
-    let name = |in_v2| if bucket.provider.has_list_v2 { in_v2 } else { "marker" };
-    let call = base.clone().query("encoding-type", "url").query("max-keys", &max_keys.to_string());
+    let is_v2 = bucket.provider.has_list_v2 && !bucket.ignores_list_v2.load(Ordering::Relaxed);
+    let name = |in_v2| if is_v2 { in_v2 } else { "marker" };
+    let call = if is_v2 { base.clone().query("list-type", "2") } else { base.clone() };
+    let call = call.query("encoding-type", "url").query("max-keys", &max_keys.to_string());
     let call = match position {
         Position::Start => call,
         Position::After(key) => call.query(name("start-after"), &format!("{}{key}", bucket.prefix)),
         Position::Token(token) => call.query(name("continuation-token"), token),
     };
-    let Parsed { mut entries, links, next } =
+    let Parsed { mut entries, links, next, is_v1 } =
         parse(call.send().await?.body(), &bucket.classes).map_err(|reason| call.malformed(&reason))?;
+    // The form alone proves too little, because some stores mix the elements of both versions.
+    if is_v2 && is_v1 {
+        let first = entries.iter().filter_map(|entry| entry.key.strip_prefix(&bucket.prefix)).min();
+        let has_restarted =
+            matches!(position, Position::After(key) if first.is_some_and(|first| first <= key.as_str()));
+        bucket.ignores_list_v2.fetch_or(has_restarted || next.is_some(), Ordering::Relaxed);
+        if has_restarted {
+            return list_objects_again(base, position, max_keys).await;
+        }
+    }
     Box::pin(oss::resolve_links(&call, &mut entries, &links)).await?;
     Ok(Response { entries, next: next.map(Position::Token) })
+}
+
+/// Repeats a request whose position the store has ignored. The recursion needs a boxed future.
+fn list_objects_again<'a>(
+    base: &'a Call<'_>,
+    position: &'a Position,
+    max_keys: usize,
+) -> BoxFuture<'a, Result<Response, UfsError>> {
+    Box::pin(list_objects(base, position, max_keys))
 }
 
 /// Adds the `entries` that follow `after` to the sorted `objects`.
@@ -245,6 +265,8 @@ struct Parsed {
     links: Vec<usize>,
     /// The position at which the listing continues.
     next: Option<String>,
+    /// The response has the form of the first version of ListObjects.
+    is_v1: bool,
 }
 
 /// Parses one response, and records the storage classes of its objects in `classes`.
@@ -252,9 +274,13 @@ fn parse(body: &[u8], classes: &StorageClasses) -> Result<Parsed, String> {
     let listing: xml::Listing = xml::parse("ListBucketResult", body)?;
     let is_encoded = listing.encoding_type == "url";
     let decode = |key: String| if is_encoded { percent::decode(&key.replace('+', " ")) } else { key };
-    let next = [listing.next_continuation_token, decode(listing.next_marker)].into_iter().find(|next| !next.is_empty());
+    let is_v1 = listing.marker.is_some() && listing.key_count.is_none() && listing.next_continuation_token.is_empty();
+    let mut next =
+        [listing.next_continuation_token, decode(listing.next_marker)].into_iter().find(|next| !next.is_empty());
     if listing.is_truncated == Some(true) && next.is_none() {
-        return Err("the listing is truncated but has no continuation token".into());
+        // Without a delimiter, the first version continues after the last key.
+        let last = listing.contents.last().filter(|_| is_v1 && listing.common_prefixes.is_empty());
+        next = Some(decode(last.ok_or("the listing is truncated but has no continuation token")?.key.clone()));
     }
     let entry = |key, length, mtime_ns, tag: Option<&str>| {
         let fingerprint = fingerprint_of(tag, mtime_ns, length);
@@ -270,7 +296,7 @@ fn parse(body: &[u8], classes: &StorageClasses) -> Result<Parsed, String> {
     });
     let prefixes = listing.common_prefixes.into_iter().map(|common| entry(common.prefix, 0, None, None));
     let next = next.filter(|_| listing.is_truncated != Some(false));
-    Ok(Parsed { entries: objects.chain(prefixes).collect(), links, next })
+    Ok(Parsed { entries: objects.chain(prefixes).collect(), links, next, is_v1 })
 }
 
 #[cfg(test)]
@@ -294,6 +320,15 @@ mod tests {
         assert!(is_valid("<NextMarker>x</NextMarker><IsTruncated>true</IsTruncated>"));
         assert!(!is_valid("<NextMarker></NextMarker><IsTruncated>true</IsTruncated>"));
         assert!(!is_valid("<IsTruncated>true</IsTruncated>"));
+    }
+
+    #[test]
+    fn only_a_listing_of_the_first_version_continues_after_its_last_key() {
+        let next =
+            |form| parse(&listing(&format!("{form}<IsTruncated>true</IsTruncated>{OBJECT}"))).map(|parsed| parsed.next);
+        assert_eq!(next("<Marker/>"), Ok(Some(" a+b%2B& ".to_owned())));
+        assert!(next("<Marker/><KeyCount>1</KeyCount>").is_err());
+        assert!(next("").is_err());
     }
 
     #[test]

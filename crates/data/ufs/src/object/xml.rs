@@ -41,6 +41,9 @@ pub(super) struct Listing {
     pub encoding_type: String,
     pub next_continuation_token: String,
     pub next_marker: String,
+    /// Only the first version of ListObjects has this element, and only the second has `key_count`.
+    pub marker: Option<String>,
+    pub key_count: Option<String>,
     pub contents: Vec<Listed>,
     pub common_prefixes: Vec<CommonPrefix>,
 }
