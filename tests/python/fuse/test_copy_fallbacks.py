@@ -6,6 +6,7 @@ import pytest
 
 from conftest import eventually, get
 from fuse.conftest import MIB, content
+from networks.data import put_in_parts
 from stores import copy_quirks
 
 pytestmark = [pytest.mark.shared_cluster, pytest.mark.minio]
@@ -103,3 +104,19 @@ def test_a_mount_waits_for_a_rename_whose_parts_advance(start_cluster, start_mou
             eventually(lambda: progress_checks(cluster) > checks + 1, 60, "the second timeout")
         rename.result()
     assert bucket.contents() == {"d/a".replace(source, "new"): data}
+
+
+@pytest.mark.full
+def test_a_target_with_the_same_bytes_is_not_taken_for_a_copy_that_failed(start_cluster, start_mount, bucket, proxy):
+    data = content(copy_quirks.SMALL.length)
+    put_in_parts(bucket, "first", data)
+    put_in_parts(bucket, "a", data)
+    tags = [{"Key": "keep", "Value": "me"}]
+    bucket.client.put_object_tagging(Bucket=bucket.name, Key="a", Tagging={"TagSet": tags})
+    mount = start_mount(start_cluster(flags=copy_quirks.SMALL.flags))
+    mount.sh("mv first b")
+    refused = proxy.respond("CompleteMultipartUpload", status=503)
+    mount.sh("mv a b || true")
+    assert refused.requests
+    survivor = "a" if "a" in bucket.keys() else "b"
+    assert bucket.client.get_object_tagging(Bucket=bucket.name, Key=survivor)["TagSet"] == tags

@@ -1,6 +1,7 @@
 //! Finds out whether an object has annotations. Amazon S3 copies them with CopyObject, but not with parts.
 
 use super::Bucket;
+use super::copy::is_refusal;
 use super::request::Head;
 use super::transport::text;
 use crate::error::{Failure, UfsError, Verb};
@@ -22,7 +23,8 @@ impl Bucket {
         match call.check_status(response) {
             Ok(response) => Ok(String::from_utf8_lossy(response.body()).contains("<AnnotationName>")),
             Err(error) => match error.failure() {
-                Failure::Unsupported { .. } | Failure::BadRequest { .. } | Failure::NotFound => Ok(false),
+                Failure::Unsupported { .. } | Failure::NotFound => Ok(false),
+                Failure::BadRequest { .. } if is_refusal(&error) => Ok(false),
                 _ => Err(error),
             },
         }

@@ -184,12 +184,17 @@ impl CopyJob<'_> {
             checked => checked?,
         }
         let mut uploads = 0;
+        let mut conflict = None;
         while let Some(upload) = Box::pin(self.upload_with_parts(self.planned_upload())).await? {
             uploads += 1;
             match Box::pin(self.complete(upload)).await {
-                Err(error) if is_voided(&error) && uploads < UPLOADS_MAX => {}
+                Err(error) if is_voided(&error) && uploads < UPLOADS_MAX => conflict = Some(error),
                 outcome => return outcome,
             }
+        }
+        // Another writer is at work, and one request may not enforce the condition.
+        if let Some(error) = conflict {
+            return Err(error);
         }
         let outcome = self.in_one_request().await;
         bucket.part_refusal.record_plain_form(self.to, outcome.is_ok());

@@ -313,6 +313,10 @@ impl ObjectWriter {
         }
         let head = self.store.policy.once(Verb::Write, &self.key, self.store.bucket.head(Verb::Write, &self.key));
         let Ok(Some(Head { version, headers })) = head.await else { return Err(error) };
+        // The target of a copy may have had the same bytes before, but other headers and tags.
+        if self.prefix_bytes == Some(self.length) && self.is_old(&version) {
+            return Err(error);
+        }
         let is_ours = match self.comparable_crc64(&headers) {
             Some(crc) => crc == self.crc64,
             None => {
@@ -339,10 +343,14 @@ impl ObjectWriter {
                 checksum: self.crc64,
             },
         };
-        let is_old = matches!(&self.options.condition, Condition::Is(old) if version.fingerprint.as_ref() == Some(old));
-        !is_old
+        !self.is_old(version)
             && version.length == self.length
             && Box::pin(sent.are_in(&self.store, &self.key, version)).await == Ok(true)
+    }
+
+    /// Returns whether `version` looks like the one that this writer replaces.
+    fn is_old(&self, version: &ObjectVersion) -> bool {
+        matches!(&self.options.condition, Condition::Is(old) if version.fingerprint.as_ref() == Some(old))
     }
 
     /// Appends the few bytes of `source` that follow its copied parts.
