@@ -163,3 +163,18 @@ async fn a_store_that_answers_no_part_fails_an_upload_within_four_minutes() {
     let upload = timeout(seconds(225), futures::future::try_join_all(parts));
     assert_eq!(upload.await.expect("it has ended").expect_err("no part is stored").kind(), types::ErrorKind::Timeout);
 }
+
+#[tokio::test(start_paused = true)]
+async fn parts_whose_connections_died_in_an_outage_are_sent_again_before_a_mount_gives_up() {
+    let store = Store::new(LayerOptions::default());
+    let outage_end = Instant::now() + seconds(35);
+    let request = || async {
+        if Instant::now() < outage_end {
+            pending::<()>().await;
+        }
+        Ok(())
+    };
+    let part = Request { verb: Verb::Write, key: &Key::root(), cost: RequestCost::Part(PART_BYTES) };
+    let parts = (0..8).map(|_| store.core.run(part, request));
+    assert!(store.on_mount(join_all(parts)).await.iter().all(Result::is_ok));
+}
