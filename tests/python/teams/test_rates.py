@@ -12,6 +12,7 @@ import pytest
 from goosefs import WriteType
 
 from conftest import eventually, free_ports
+from fuse.mount import Mount, why_unavailable
 from launcher import get
 from s3.gateway import Endpoint, Upload, local_port
 from security.relay import grpc
@@ -252,3 +253,14 @@ def test_a_limit_holds_across_workers_and_after_a_failover(group, bucket, proxy,
     group.kill(group.leader())
     eventually(lambda: "rates" in json.loads(group.run("ns", "stat", "data", "--json")))
     download(tmp_path / "after")
+
+
+@pytest.mark.full
+@pytest.mark.skipif(bool(why_unavailable()), reason=why_unavailable() or "")
+def test_a_limited_read_on_a_mount_outlasts_its_timeout_while_the_store_is_idle(cluster, bucket):
+    bucket.put("f", DATA[:MIB])
+    cluster.cli("fs", "load", "/data/f")
+    rate = MIB // 8
+    with Mount(cluster, options="direct_io,goosefs.fuse.request.timeout=3s") as mount:
+        with limited(cluster, "bandwidth", rate), paced(MIB, rate):
+            assert (mount / "f").read_bytes() == DATA[:MIB]

@@ -6,7 +6,7 @@ use crate::error::Result;
 use crate::node::Node;
 use crate::recovery::record::HandleRecord;
 use crate::recovery::{Change, Kind, Records};
-use crate::vfs::{Actor, Listing, Preread, Reading, TimedOutReads};
+use crate::vfs::{Actor, Listing, Preread, Reading, RecentReads};
 use client::{FileSystem, Integrity};
 use fuser::{Errno, FileHandle};
 use parking_lot::Mutex;
@@ -32,7 +32,7 @@ pub(crate) struct Handle {
     pub used: Mutex<Instant>,
     pub preread: Mutex<Option<Preread>>,
     pub reading: tokio::sync::Mutex<Option<Reading>>,
-    pub timed_out_reads: Mutex<Option<TimedOutReads>>,
+    pub recent_reads: Mutex<RecentReads>,
     pub listing: Arc<tokio::sync::Mutex<Listing>>,
 }
 
@@ -87,7 +87,7 @@ impl Handles {
             used: Mutex::new(opened),
             preread: Mutex::default(),
             reading: tokio::sync::Mutex::default(),
-            timed_out_reads: Mutex::default(),
+            recent_reads: Mutex::default(),
             listing: Arc::default(),
         };
         self.open.lock().entry(id).insert_entry(Arc::new(handle)).get().clone()

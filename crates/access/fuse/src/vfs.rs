@@ -37,7 +37,7 @@ pub(crate) use names::NewMode;
 pub(crate) use open::Opened;
 pub(crate) use passthrough::{Backing, Passthrough};
 pub(crate) use read::{ReadRequest, Reading};
-pub(crate) use read_timeout::TimedOutReads;
+pub(crate) use read_timeout::RecentReads;
 pub(crate) use verify::Preread;
 pub(crate) use write::WriteKind;
 

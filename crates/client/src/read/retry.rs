@@ -38,8 +38,12 @@ impl FileSystem {
     }
 
     /// Returns once no worker has received anything from the store of `file` for `limit`, and not before that time.
+    /// Never returns under a rate limit, where a read may advance for any length of time while the store is idle.
     #[doc(hidden)]
     pub fn wait_for_silent_store(&self, file: &FileStatus, limit: Duration) -> BoxFuture<'_, ()> {
+        if file.is_rate_limited() {
+            return Box::pin(std::future::pending());
+        }
         Box::pin(self.shared.workers.wait_for_standstill(StoreTraffic::Download { mount_id: file.mount_id }, limit))
     }
 }

@@ -17,8 +17,15 @@ const LAST_CHANCE: Duration = Duration::from_secs(2);
 /// The kernel repeats a request well within this time.
 const REPEAT_WINDOW: Duration = Duration::from_secs(1);
 
-/// The reads of a handle that have last failed after a whole request timeout.
-pub(crate) struct TimedOutReads {
+/// The outcomes of a handle's latest reads.
+#[derive(Default)]
+pub(crate) struct RecentReads {
+    succeeded_at: Option<Instant>,
+    timed_out: Option<TimedOutReads>,
+}
+
+/// The reads that have last failed after a whole request timeout.
+struct TimedOutReads {
     range: Range<u64>,
     failed_at: Instant,
 }
@@ -41,11 +48,16 @@ impl Vfs {
         let started = Instant::now();
         let timeout = self.config.timeout;
         let is_repeated = |earlier: &TimedOutReads| earlier.is_recent() && earlier.range.contains(&range.start);
-        let is_repeat = handle.timed_out_reads.lock().as_ref().is_some_and(is_repeated);
+        let is_repeat = handle.recent_reads.lock().timed_out.as_ref().is_some_and(is_repeated);
         let expiry = async {
             sleep(LAST_CHANCE).await;
             if !is_repeat {
                 handle.fs.wait_for_silent_store(file, timeout).await;
+                // The store is silent too while cached data crosses a slow link, and this read awaits its turn.
+                let remaining = || timeout.checked_sub(handle.recent_reads.lock().succeeded_at?.elapsed());
+                while let Some(remaining) = remaining().filter(|remaining| !remaining.is_zero()) {
+                    sleep(remaining).await;
+                }
             }
         };
         let outcome = tokio::select! {
@@ -57,9 +69,11 @@ impl Vfs {
                 Err(Errno::EIO)
             }
         };
-        if outcome.is_err() && started.elapsed() >= timeout {
+        if outcome.is_ok() {
+            handle.recent_reads.lock().succeeded_at = Some(Instant::now());
+        } else if started.elapsed() >= timeout {
             // The requests of one read-ahead fail together.
-            let mut slot = handle.timed_out_reads.lock();
+            let slot = &mut handle.recent_reads.lock().timed_out;
             let earlier = slot.take().filter(TimedOutReads::is_recent).map_or(range.clone(), |earlier| earlier.range);
             let range = range.start.min(earlier.start)..range.end.max(earlier.end);
             *slot = Some(TimedOutReads { range, failed_at: Instant::now() });
