@@ -44,6 +44,8 @@ die() { say "$*"; exit 1; }
 cache=${XDG_CACHE_HOME:-${HOME:?HOME is not set}/.cache}/goosefs-build
 cargo_home=${CARGO_HOME:-$HOME/.cargo}
 export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$cache/target}"
+# Python compiles each module at its first import, and keeps the bytecode out of the checkout.
+export PYTHONPYCACHEPREFIX="${PYTHONPYCACHEPREFIX:-$cache/bytecode}"
 
 # --- System packages and Rust -----------------------------------------------------------------------------------------
 
@@ -285,7 +287,7 @@ python_environment() (
   if [ ! -f "$venv/complete" ]; then
     say "installing Python packages into $venv"
     python3 -m venv --clear "$venv" >&2 || exit
-    "$venv/bin/python" -m pip install --quiet --disable-pip-version-check --no-input "$@" </dev/null >&2 ||
+    "$venv/bin/python" -m pip install --quiet --disable-pip-version-check --no-input --no-compile "$@" </dev/null >&2 ||
       die "pip install $* failed; see the error above"
     touch "$venv/complete"
   fi
@@ -334,7 +336,7 @@ cargo_tool() (
   flock 9
   if [ ! -x "$root/bin/$1" ]; then
     say "building $1 $2 once, into $root (takes several minutes; with micromamba on PATH it is downloaded)"
-    cargo install --quiet --locked --debug --root "$root" --target-dir "$root/target" "$1@$2" </dev/null ||
+    env -u RUSTC_WORKSPACE_WRAPPER cargo install --quiet --locked --debug --root "$root" --target-dir "$root/target" "$1@$2" </dev/null ||
       die "cargo install $1@$2 failed; put $1 or micromamba on PATH"
     rm -rf "$root/target"
   fi
@@ -362,7 +364,7 @@ prepare() {
       prepare_rocksdb static
       printf '%s\n' "$static"
       ;;
-    static-binary | previous-release | fourth-release | third-release | second-release | first-release)
+    static-binary | previous-release | fifth-release | fourth-release | third-release | second-release | first-release)
       prepare_machine build
       prepare_rocksdb any
       if [ "$1" = static-binary ]; then
@@ -375,7 +377,8 @@ prepare() {
       ;;
     *)
       prepare_tool "$1" "wheel," \
-        "static-rocksdb, static-binary, previous-release, fourth-release, third-release, second-release or first-release"
+        "static-rocksdb, static-binary, previous-release, fifth-release, fourth-release," \
+        "third-release, second-release or first-release"
       ;;
   esac
 }
@@ -491,7 +494,7 @@ build_wheel() {
   realpath "$out"/*.whl
 }
 
-exec_bench() { exec env PYTHONPATH="$PWD/tests/python" PYTHONDONTWRITEBYTECODE=1 "$GOOSEFS_PYTHON" -m bench "$@"; }
+exec_bench() { exec env PYTHONPATH="$PWD/tests/python" "$GOOSEFS_PYTHON" -m bench "$@"; }
 
 build_xtask() {
   # shellcheck disable=SC2086 # word splitting is intended
@@ -505,6 +508,21 @@ build_xtask() {
   say "the compiler crashed; retrying without the incremental build cache"
   rm -rf "$CARGO_TARGET_DIR/debug/incremental"
   cargo build "$@" </dev/null
+}
+
+# Installs the tools for the test command's arguments, and exports their paths.
+prepare_test_tools() {
+  if [ "$*" != --quick ]; then
+    install_packages java
+    prepare_shellcheck
+  fi
+  prepare_python
+  if [ "$command" != lint ]; then
+    # Without FUSE, its tests are reported as skipped.
+    (install_packages fuse) || :
+    prepare_nextest
+    prepare_minio
+  fi
 }
 
 shard_names() { sed -n 's/^\[\(.*\)\]$/\1/p' tests/shards.toml | LC_ALL=C sort; }
@@ -639,19 +657,11 @@ case $command in
   test | nightly | lint)
     [ "$command" != test ] || handle_shard_flags "$@"
     prepare_machine test
-    if [ "$*" != --quick ]; then
-      install_packages java
-      prepare_shellcheck
-    fi
-    prepare_python
-    if [ "$command" != lint ]; then
-      # Without FUSE, its tests are reported as skipped.
-      (install_packages fuse) || :
-      prepare_nextest
-      prepare_minio
-    fi
     prepare_rocksdb any
-    build_xtask
+    # The installers often wait, so the compiler runs beside them. Unlike a background job, a pipeline ends on Ctrl-C.
+    prepare_test_tools "$@" >&2 | build_xtask
+    # This finds the tools installed, and exports their paths in this shell.
+    prepare_test_tools "$@"
     exec "$CARGO_TARGET_DIR/debug/xtask" "$command" "$@" </dev/null
     ;;
   cargo)

@@ -8,6 +8,6 @@ pub fn module(name: &str) -> Result<Command> {
     let python = std::env::var_os("GOOSEFS_PYTHON")
         .with_context(|| format!("cannot run {name}: GOOSEFS_PYTHON is not set; run this command through ./x"))?;
     let mut command = Command::new(python);
-    command.args(["-m", name]).env("PYTHONDONTWRITEBYTECODE", "1");
+    command.args(["-m", name]);
     Ok(command)
 }

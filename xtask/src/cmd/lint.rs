@@ -1,5 +1,6 @@
 //! `cargo xtask lint`: rustfmt, clippy, rustdoc, Checkstyle, ShellCheck, the feature sets, ruff, mypy, the shards and tidy.
 
+mod clippy;
 mod shared_build;
 mod shipped;
 
@@ -60,9 +61,7 @@ pub fn quick_checks(report: &mut Report, root: &Path) -> Result<()> {
 
 /// Runs the remaining lints of `./x test`. Clippy also covers the examples, which the tests do not build.
 pub fn other_checks(report: &mut Report, root: &Path) -> Result<()> {
-    report.check("clippy", || {
-        cargo(root, &["clippy", "--workspace", "--all-targets", "--locked", "--", "-D", "warnings"])
-    })?;
+    report.check("clippy", || clippy::is_clean(root))?;
     report.check("shipped features", || {
         let problems = shipped::test_code(root)?;
         problems.iter().for_each(|problem| println!("{problem}"));
