@@ -49,7 +49,7 @@ def resolve(run: Run) -> Iterator[Figure]:
     label = f"latest {LATEST} of {len(names)} partitions"
     yield Figure(label, f"{median:.2f} s", f"≤ {RESOLVE_SECONDS_TARGET} s", median <= RESOLVE_SECONDS_TARGET)
     own = {f"t/{name}" for name in latest}
-    others = [it for it in proxy.requests() if "prefix" in it.query and it.query["prefix"].rstrip("/") not in own]
+    others = [it for it in proxy.requests() if it.query.get("prefix") and it.query["prefix"].rstrip("/") not in own]
     yield Figure(f"{label}, other listings", str(len(others)), "0", not others)
 
 

@@ -11,7 +11,8 @@ from bench.harness import Figure
 
 FUNCTIONS = 30
 # A line of `perf report`: the share, the program or library, a mark for kernel or user code, and the function.
-REPORT_LINE = re.compile(r"^\s*([\d.]+%)\s+(\S+)\s+\[.\] (.*?)\s*$", re.MULTILINE)
+# Empty columns may follow as dashes.
+REPORT_LINE = re.compile(r"^ *([\d.]+%) +(\S+) +\[.\] (.*?)[ -]*$", re.MULTILINE)
 # `perf` starts this command once it has attached, and records until the command's input ends.
 WAITER = ["sh", "-c", "echo; exec cat"]
 

@@ -34,7 +34,7 @@ class Floor(System):
     """The servers of `crates/tools/bench/src/floor`. Their origin is a local directory."""
 
     name = "the floor"
-    caveats = dict.fromkeys([Work.LOOKUP, Work.TCP_READ, Work.S3_READ, Work.FUSE_LOOKUP, Work.FUSE_READ], "")
+    caveats = dict.fromkeys([Work.TCP_READ, Work.S3_READ, Work.FUSE_LOOKUP, Work.FUSE_READ], "")
 
     @classmethod
     def install(cls) -> None:
