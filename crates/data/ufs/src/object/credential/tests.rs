@@ -100,7 +100,8 @@ impl HttpSend for Mock {
     async fn http_send(&self, request: http::Request<Bytes>) -> Result<http::Response<Bytes>> {
         let token_delay = self.0.state.lock().token_delay;
         if request.uri().path().ends_with("/api/token") && !token_delay.is_zero() {
-            sleep(token_delay).await;
+            // The tests that set a delay run on the paused clock.
+            tokio::time::sleep_until(tokio::time::Instant::now() + token_delay).await;
         }
         match self.0.respond(request.uri()) {
             (SILENT, _) => std::future::pending().await,
