@@ -19,6 +19,7 @@ use crate::version::ObjectVersion;
 use futures::future::BoxFuture;
 use http::HeaderMap;
 use parking_lot::Mutex;
+use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,6 +32,8 @@ pub(super) const COPY_PART_FACTOR: u64 = 8;
 const DEFAULT_THRESHOLD_BYTES: u64 = 128 << 20;
 /// How long parts are not tried again. A refusal may have had a passing cause, or the store may be upgraded.
 const REFUSAL_MEMORY: Duration = Duration::from_secs(60 * 60);
+/// More keys than this are not written at once, so the oldest refusal has then been abandoned.
+const SUSPECTS_MAX: usize = 4096;
 
 /// The reason for which a copy would use parts.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -138,7 +141,7 @@ impl Bucket {
             Err(error) => return fall_back(error),
         };
         let Err(error) = Box::pin(upload.copy_parts(source, ranges)).await else {
-            self.part_refusal.forget();
+            self.part_refusal.forget(&upload.target().key);
             return Ok(Some(upload));
         };
         // A denial may concern only this key, and "not implemented" is recorded as a quirk.
@@ -233,46 +236,46 @@ pub(in crate::object) fn is_refusal(error: &UfsError) -> bool {
     }
 }
 
-/// The latest refusal of a part. It is blamed on the parts only once the plain form has succeeded for the same key.
+/// The store's refusals of parts. One is blamed on the parts only once the plain form has succeeded for the same key.
 #[derive(Default)]
-pub(in crate::object) struct PartRefusal(Mutex<Option<Suspicion>>);
+pub(in crate::object) struct PartRefusal(Mutex<Refusals>);
 
-struct Suspicion {
-    key: Key,
-    expiry: Instant,
-    is_confirmed: bool,
+#[derive(Default)]
+struct Refusals {
+    /// The keys whose plain form has not ended yet, with the times at which they are forgotten.
+    suspects: HashMap<Key, Instant>,
+    known_until: Option<Instant>,
 }
 
 impl PartRefusal {
     fn suspect(&self, key: &Key) {
-        if !self.is_known() {
-            let expiry = Instant::now() + REFUSAL_MEMORY;
-            *self.0.lock() = Some(Suspicion { key: key.clone(), expiry, is_confirmed: false });
+        let suspects = &mut self.0.lock().suspects;
+        if suspects.len() >= SUSPECTS_MAX {
+            let oldest = suspects.values().min().copied();
+            suspects.retain(|_, expiry| Some(*expiry) > oldest);
         }
+        suspects.insert(key.clone(), Instant::now() + REFUSAL_MEMORY);
     }
 
     /// Records the outcome of a write, or of a copy in one request.
     pub fn record_plain_form(&self, key: &Key, has_succeeded: bool) {
-        let mut latest = self.0.lock();
-        let Some(suspicion) = latest.as_mut().filter(|it| it.key == *key && !it.is_confirmed) else { return };
-        if has_succeeded {
+        let mut refusals = self.0.lock();
+        if let Some(expiry) = refusals.suspects.remove(key).filter(|_| has_succeeded) {
             tracing::info!(%key, "the under store has refused to copy a part; avoiding such copies for an hour");
-            suspicion.is_confirmed = true;
-        } else {
-            *latest = None;
+            refusals.known_until = refusals.known_until.max(Some(expiry));
         }
     }
 
     fn is_known(&self) -> bool {
-        self.0.lock().as_ref().is_some_and(|it| it.is_confirmed && Instant::now() < it.expiry)
+        self.0.lock().known_until.is_some_and(|expiry| Instant::now() < expiry)
     }
 
     fn concerns(&self, key: &Key) -> bool {
-        self.0.lock().as_ref().is_some_and(|it| it.key == *key && Instant::now() < it.expiry)
+        self.0.lock().suspects.get(key).is_some_and(|expiry| Instant::now() < *expiry)
     }
 
-    fn forget(&self) {
-        *self.0.lock() = None;
+    fn forget(&self, key: &Key) {
+        self.0.lock().suspects.remove(key);
     }
 }
 
@@ -297,5 +300,21 @@ mod tests {
         assert!(refusal.is_known());
         tokio::time::advance(Duration::from_secs(60)).await;
         assert!(!refusal.is_known());
+    }
+
+    #[test]
+    fn concurrent_appends_each_keep_their_refusal() {
+        let refusal = PartRefusal::default();
+        let first = Key::unchecked("first");
+        let second = Key::unchecked("second");
+        refusal.suspect(&first);
+        refusal.suspect(&second);
+        refusal.forget(&Key::unchecked("third"));
+        assert!(refusal.concerns(&first) && refusal.concerns(&second));
+
+        refusal.record_plain_form(&first, true);
+        refusal.record_plain_form(&second, false);
+        refusal.forget(&first);
+        assert!(refusal.is_known());
     }
 }
