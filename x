@@ -58,8 +58,8 @@ has_libclang() {
   return 1
 }
 
-# Prints the missing Debian packages for $1: build, chromium, fio, fuse, image, java, notices, package, perf, s3fs,
-# shellcheck, test or wheel.
+# Prints the missing Debian packages for $1: build, chromium, fio, fuse, image, java, notices, package, perf,
+# s3fs, shellcheck, test or wheel.
 missing_packages() {
   command -v g++ >/dev/null || echo g++
   command -v make >/dev/null || echo make

@@ -31,7 +31,7 @@ def floor():
         yield system
 
 
-def test_only_names_rows_and_there_are_ten_rounds() -> None:
+def test_only_names_rows_and_there_are_ten_rounds():
     options = parse_options("--quick --only stat-32,s3-small --only direct-fuse --against HEAD".split())
     assert options.selections == [Selection("quick", ["stat-32", "s3-small", "direct-fuse"])]
     assert options.rounds == 10
@@ -48,13 +48,13 @@ def test_only_names_rows_and_there_are_ten_rounds() -> None:
         ("--qui", "abbreviated"),
     ],
 )
-def test_a_bad_argument_names_the_cause(capsys, arguments, cause) -> None:
+def test_a_bad_argument_names_the_cause(capsys, arguments, cause):
     with pytest.raises(SystemExit):
         parse_options(arguments.split())
     assert cause in capsys.readouterr().err
 
 
-def test_a_ratio_compares_the_calls_of_one_round() -> None:
+def test_a_ratio_compares_the_calls_of_one_round():
     def entry(calls, *seconds):
         return Entry([Sample(calls, took, took / 2, 0, 0, 0, 0) for took in seconds])
 
@@ -66,7 +66,7 @@ def test_a_ratio_compares_the_calls_of_one_round() -> None:
     assert cpu.measured.startswith("2 s per GiB; 0.50×")
 
 
-def test_a_commit_is_built_once_with_this_profile_and_never_mixed_with_another_build(tmp_path, monkeypatch) -> None:
+def test_a_commit_is_built_once_with_this_profile_and_never_mixed_with_another_build(tmp_path, monkeypatch):
     checkout = tmp_path / "checkout"
     target = tmp_path / "target"
     checkout.mkdir()
@@ -105,7 +105,7 @@ def test_a_commit_is_built_once_with_this_profile_and_never_mixed_with_another_b
     assert not (target / "baselines/work/source/Cargo.toml").exists()
 
 
-def test_boto3_reads_objects_and_ranges_from_the_static_server(floor) -> None:
+def test_boto3_reads_objects_and_ranges_from_the_static_server(floor):
     (floor.files / "a b&é").write_bytes(DATA)
     (floor.files / "empty").touch()
     s3 = floor.endpoint.client()
@@ -135,7 +135,7 @@ def test_boto3_reads_objects_and_ranges_from_the_static_server(floor) -> None:
         ({"Prefix": "missing/"}, []),
     ],
 )
-def test_boto3_lists_the_static_server_in_pages(floor, query, expected) -> None:
+def test_boto3_lists_the_static_server_in_pages(floor, query, expected):
     for key in ["a/1", "a/2<", "a/c/3", "a-b", "ab/4"]:
         (floor.files / key).parent.mkdir(exist_ok=True)
         (floor.files / key).touch()
@@ -144,7 +144,7 @@ def test_boto3_lists_the_static_server_in_pages(floor, query, expected) -> None:
 
 
 @pytest.mark.skipif(bool(why_unavailable()), reason=why_unavailable() or "")
-def test_the_memory_mount_serves_a_tree_that_is_no_longer_on_the_disk(floor) -> None:
+def test_the_memory_mount_serves_a_tree_that_is_no_longer_on_the_disk(floor):
     mount = floor.client(Work.FUSE_READ).mount
     (floor.files / "d").mkdir()
     for number in range(300):
@@ -164,7 +164,7 @@ def run_quick(baseline_binary, *arguments):
 
 @pytest.mark.full
 @pytest.mark.minio
-def test_every_row_runs_against_a_baseline() -> None:
+def test_every_row_runs_against_a_baseline():
     done = run_quick(os.environ["GOOSEFS_BIN"], *(f"--row={name}" for name in ROWS))
     assert done.returncode == 0, done.stderr
     assert done.stderr.count("the baseline") == 2 * (len(ROWS) - done.stderr.count("skipped: "))
@@ -172,7 +172,7 @@ def test_every_row_runs_against_a_baseline() -> None:
 
 @pytest.mark.full
 @pytest.mark.minio
-def test_a_baseline_that_fails_fails_the_run() -> None:
+def test_a_baseline_that_fails_fails_the_run():
     done = run_quick("/bin/false", "--row=stat-32")
     assert done.returncode == 1
     assert "RuntimeError: the baseline failed" in done.stderr

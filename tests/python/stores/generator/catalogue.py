@@ -509,4 +509,4 @@ def late_bodies(setup: Setup) -> Rule:
 def late_results(setup: Setup) -> Rule:
     """Amazon S3 answers a long copy or completion at once, and sends white space before the result."""
     layer = delaying_body(setup, 20, padding=b" \n" * 4)
-    return setup.store.add_layer(setup.rng.choice([COPIES, "CompleteMultipartUpload"]), layer, first_of_its_kind())
+    return setup.store.add_layer(setup.rng.choice([COPIES, ("CompleteMultipartUpload",)]), layer, first_of_its_kind())
