@@ -115,16 +115,14 @@ impl OpenPart<'_> {
         let entry = parts.table.lock().parts[&self.number];
         let cost = RequestCost::Part(self.bytes);
         let mut limits = cost.limits(options);
-        // The count is read for each check, so that of many parts in one queue, only the first is cancelled.
-        let mut store_timeouts = recent_timeouts.count(cost);
         if self.is_delivered(watch) && !entry.is_overtaken {
             // By default this is 60 s, for which boto3 waits too.
             let silence = limits.silence.max(options.write_timeout.saturating_mul(3) / 2);
             limits = Limits { silence, ..limits };
-        } else {
-            // This part's connection may be dead, so it must be sent again before its client gives up.
-            store_timeouts = store_timeouts.min(1);
         }
+        // The count is read for each check, so that of many parts in one queue, only the first is cancelled. A part
+        // that was not delivered may have a dead connection, and must be sent again before its client gives up.
+        let store_timeouts = if self.is_delivered(watch) { recent_timeouts.count(cost) } else { 0 };
         let limit = limits.silence_after(timeouts.max(store_timeouts), Duration::ZERO);
         // A proxy may still hold much of a body that was slow to send, and will pass it on just as slowly.
         let drain_time = watch.active_time().min(limits.silence_max.saturating_sub(limit));
