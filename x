@@ -44,8 +44,10 @@ die() { say "$*"; exit 1; }
 cache=${XDG_CACHE_HOME:-${HOME:?HOME is not set}/.cache}/goosefs-build
 cargo_home=${CARGO_HOME:-$HOME/.cargo}
 export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$cache/target}"
-# Python compiles each module at its first import, and keeps the bytecode out of the checkout.
+# Python compiles each module at its first import, and keeps the bytecode out of the checkout. It ignores all other
+# bytecode then, so it must be allowed to write, although many container images forbid that.
 export PYTHONPYCACHEPREFIX="${PYTHONPYCACHEPREFIX:-$cache/bytecode}"
+unset PYTHONDONTWRITEBYTECODE
 
 # --- System packages and Rust -----------------------------------------------------------------------------------------
 
