@@ -21,7 +21,7 @@ from bench.peers.full.traces import TRACES
 from bench.peers.publish import publish, publish_full
 from bench.peers.results import Entry, Result
 from bench.peers.rows import ROWS
-from bench.peers.system import System, Work
+from bench.peers.system import System
 from bench.peers.systems.alluxio import Alluxio, UntimedAlluxio
 from bench.peers.systems.goosefs import GooseFs
 from bench.peers.systems.juicefs import JuiceFs, JuiceFsOnRedis
@@ -79,7 +79,7 @@ def measure(comparison: Comparison, run: Run, names: list[str], path: Path) -> I
 
     def measure_row(name: str) -> Iterator[Figure]:
         row = ROWS[name]
-        if row.work in (Work.FUSE_LOOKUP, Work.FUSE_READ) and (cause := why_unavailable()):
+        if row.work.uses_mount and (cause := why_unavailable()):
             measured[name] = Result(row.title, {GooseFs.name: Entry(not_run=cause)})
         else:
             measured[name] = comparison.measure(run, row)

@@ -56,8 +56,11 @@ class Entry:
     caveat: str = ""
     not_run: str = ""
 
+    def rounds_per_call(self, field: str) -> list[float]:
+        return [getattr(sample, field) / sample.calls for sample in self.samples]
+
     def per_call(self, field: str) -> Statistic:
-        return Statistic.of([getattr(sample, field) / sample.calls for sample in self.samples])
+        return Statistic.of(self.rounds_per_call(field))
 
     @property
     def seconds(self) -> float:
@@ -79,7 +82,7 @@ class Entry:
     def is_level_with(self, other: "Entry") -> bool:
         """Returns whether the difference in time is within the noise."""
         fast, slow = sorted([self, other], key=lambda entry: entry.seconds)
-        overlap = max(it.seconds / it.calls for it in fast.samples) >= min(it.seconds / it.calls for it in slow.samples)
+        overlap = max(fast.rounds_per_call("seconds")) >= min(slow.rounds_per_call("seconds"))
         return slow.seconds / fast.seconds < (NOISE_MAX if overlap else NOISE_MIN)
 
 

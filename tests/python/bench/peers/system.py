@@ -52,6 +52,10 @@ class Work(enum.Enum):
     DIRECTORY_RENAME = enum.auto()
     QUERY = enum.auto()
 
+    @property
+    def uses_mount(self) -> bool:
+        return self in (Work.FUSE_LOOKUP, Work.FUSE_READ)
+
 
 @dataclasses.dataclass(frozen=True)
 class Client:

@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from bench import harness
 from bench.harness import BASELINE_VARIABLE, PERF_VARIABLE, REPORTS, Figure, Run
 from bench.peers.comparison import Comparison, start_system
-from bench.peers.system import Work
 from bench.peers.systems.goosefs import GooseFs
 from bench.quick import profile
 from bench.quick.figures import figures
@@ -45,7 +44,7 @@ def main() -> None:
     comparison = Comparison([GooseFs, Floor, Baseline] if os.environ.get(BASELINE_VARIABLE) else [GooseFs, Floor])
 
     def measure(run: Run, name: str) -> Iterator[Figure]:
-        if ROWS[name].measured.work in (Work.FUSE_LOOKUP, Work.FUSE_READ) and (cause := why_unavailable()):
+        if ROWS[name].measured.work.uses_mount and (cause := why_unavailable()):
             return iter([Figure(name, f"skipped: {cause}")])
         return record(run, name) if os.environ.get(PERF_VARIABLE) else compare(comparison, run, name)
 

@@ -50,7 +50,7 @@ class Floor(System):
         self.endpoint = Endpoint(port, ACCESS_KEY, SECRET_KEY)
 
     def client(self, work: Work) -> Client:
-        return self._fuse if work in (Work.FUSE_LOOKUP, Work.FUSE_READ) else self._http
+        return self._fuse if work.uses_mount else self._http
 
     def hadoop(self) -> tuple[str, dict[str, str]]:
         return self.files.as_uri(), {}
