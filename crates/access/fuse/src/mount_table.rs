@@ -15,7 +15,7 @@ use std::process::Command;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 use std::{fs, io, thread};
-use types::HostMount;
+use types::{GfsPath, HostMount};
 
 /// The part of the file-system type after `fuse.`. It is also the name of the program that mount(8) runs for that type.
 pub(crate) const SUBTYPE: &str = "goosefs-fuse";
@@ -26,6 +26,11 @@ pub(crate) const DAEMON_XATTR: &str = "system.goosefs.daemon";
 pub(crate) const SUPERVISOR_XATTR: &str = "system.goosefs.supervisor";
 /// Likewise, with the number of lost writes and a description of the last one.
 pub(crate) const LOST_WRITES_XATTR: &str = "system.goosefs.lost_writes";
+/// A GooseFS path follows this prefix. Reading that attribute of any file makes the kernel forget the path's tree.
+/// Setting one would lock the directory, whose names could then not be expired.
+pub(crate) const FORGET_XATTR_PREFIX: &str = "system.goosefs.forget.";
+pub(crate) const FORGET_TIMEOUT: Duration = Duration::from_secs(5);
+const XATTR_NAME_BYTES_MAX: usize = 255;
 const DAEMON_TIMEOUT: Duration = Duration::from_secs(3);
 const BUSY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -118,6 +123,28 @@ impl Mounted {
             Err(errno) => Err(errno.into()),
         };
         origin.map_err(|source| Error::System { verb: "find the cluster of", path, source })
+    }
+
+    /// Makes the kernel forget the names and attributes in these trees of the cluster. It gives up after 5 s.
+    pub fn forget(&self, trees: &[GfsPath]) -> io::Result<()> {
+        let deadline = Instant::now() + FORGET_TIMEOUT;
+        for tree in trees {
+            // An ancestor stands in for a path that is too long for the attribute's name.
+            let ancestors = std::iter::successors(Some(tree.clone()), GfsPath::parent);
+            let mut names = ancestors.map(|path| format!("{FORGET_XATTR_PREFIX}{path}"));
+            let name = names.find(|name| name.len() <= XATTR_NAME_BYTES_MAX).expect("the root's path fits");
+            match self.read_attribute_within(name, deadline.saturating_duration_since(Instant::now())) {
+                Ok(_) => {}
+                Err(rustix::io::Errno::OPNOTSUPP) => {
+                    return Err(io::Error::other(
+                        "its daemon is of an older release; run `goosefs fuse restart` on it",
+                    ));
+                }
+                Err(rustix::io::Errno::TIMEDOUT) => return Err(io::Error::other("it has not dropped them within 5 s")),
+                Err(errno) => return Err(errno.into()),
+            }
+        }
+        Ok(())
     }
 
     /// Queries the daemon. If it hangs, a thread stays blocked.
@@ -230,13 +257,17 @@ impl Mounted {
         }
     }
 
-    fn read_attribute(&self, name: &'static str) -> rustix::io::Result<Vec<u8>> {
+    fn read_attribute(&self, name: &str) -> rustix::io::Result<Vec<u8>> {
+        self.read_attribute_within(name.to_owned(), DAEMON_TIMEOUT)
+    }
+
+    fn read_attribute_within(&self, name: String, timeout: Duration) -> rustix::io::Result<Vec<u8>> {
         let (path, (sender, receiver)) = (self.mount_point.clone(), mpsc::sync_channel(1));
         thread::spawn(move || {
             let mut value = [0; 2 * types::MAX_PATH_BYTES];
             sender.send(rustix::fs::getxattr(&path, name, &mut value[..]).map(|length| value[..length].to_vec()))
         });
-        receiver.recv_timeout(DAEMON_TIMEOUT).map_err(|_| rustix::io::Errno::TIMEDOUT)?
+        receiver.recv_timeout(timeout).map_err(|_| rustix::io::Errno::TIMEDOUT)?
     }
 
     /// Reads an attribute of the root that holds a process id and a text.

@@ -154,6 +154,19 @@ impl Nodes {
         });
     }
 
+    /// Returns the nodes whose last known path is `path`, or lies above or below it. Cost: one pass over the table.
+    pub fn related_to(&self, path: &GfsPath) -> Vec<Arc<Node>> {
+        let mut related = Vec::new();
+        self.for_each_slot(|_, slot| {
+            let state = slot.node.state.lock();
+            let known = &state.entry.status.path;
+            if known.is_within(path) || path.is_within(known) {
+                related.push(slot.node.clone());
+            }
+        });
+        related
+    }
+
     /// Visits all nodes, and lets other requests use the table between batches.
     fn for_each_slot(&self, mut visit: impl FnMut(INodeNo, &Slot)) {
         let mut next = Some(INodeNo(0));

@@ -1,15 +1,17 @@
 //! Keeps the kernel's caches of names, attributes and pages in step with the daemon.
 
 use super::Vfs;
+use crate::error::Result;
+use crate::mount_table::FORGET_TIMEOUT;
 use crate::node::{Link, Node};
 use crate::process::Caller;
-use fuser::INodeNo;
+use fuser::{Errno, INodeNo, InitFlags};
 use parking_lot::Mutex;
 use std::collections::{HashSet, VecDeque};
 use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use types::{GfsPath, RecentMap};
 
 /// A lock expires this many of the names that the kernel has cached most recently.
@@ -112,6 +114,39 @@ impl Vfs {
 
     /// Makes the kernel look the nodes up again.
     pub(super) async fn expire_names<'a>(&self, nodes: impl Iterator<Item = &'a Node>) {
+        timeout(INVALIDATION_WAIT, self.start_expiry(nodes)).await.ok();
+    }
+
+    /// Makes the kernel look up `path` and the names below it again, because a command has changed them at the master.
+    ///
+    /// Errors: `ETIMEDOUT` if the kernel may still use one of those names.
+    pub(super) async fn forget_tree(&self, path: &GfsPath) -> Result<()> {
+        let mut tree = Vec::new();
+        for node in self.nodes.related_to(path) {
+            if node.path().is_within(path) {
+                tree.push(node);
+            } else {
+                node.invalidate();
+                self.kernel.invalidate_attributes(node.id);
+            }
+        }
+        let expiry = self.start_expiry(tree.iter().map(|node| &**node));
+        if self.kernel.offers(InitFlags::FUSE_HAS_EXPIRE_ONLY) {
+            timeout(FORGET_TIMEOUT, expiry).await.map_err(|_| Errno::ETIMEDOUT)?.ok();
+        } else {
+            // An older kernel can only remove a name, which also detaches the mounts below it. So the names run out.
+            let longest = tree.iter().map(|node| self.config.options.entry_timeout(&node.entry())).max();
+            let wait = Some(longest.unwrap_or_default()).filter(|wait| *wait < FORGET_TIMEOUT);
+            sleep(wait.ok_or(Errno::ETIMEDOUT)?).await;
+        }
+        // A program can still reach a moved directory as its working directory, or through a descriptor.
+        for directory in tree.iter().filter(|node| node.id != INodeNo::ROOT && node.entry().status.folder) {
+            directory.state.lock().is_path_unverified = true;
+        }
+        Ok(())
+    }
+
+    fn start_expiry<'a>(&self, nodes: impl Iterator<Item = &'a Node>) -> JoinHandle<()> {
         let mut names = Vec::new();
         for node in nodes {
             node.invalidate();
@@ -119,6 +154,6 @@ impl Vfs {
             let parent = node.state.lock().parent;
             names.extend((node.id != INodeNo::ROOT).then(|| (parent, node.path().file_name().to_owned())));
         }
-        timeout(INVALIDATION_WAIT, self.kernel.expire_names(names)).await.ok();
+        self.kernel.expire_names(names)
     }
 }

@@ -2,8 +2,8 @@
 
 use super::{Vfs, acl, utf8};
 use crate::daemon::CONTROL_VARIABLE;
-use crate::error::{Result, inode_errno};
-use crate::mount_table::{DAEMON_XATTR, LOST_WRITES_XATTR, SUPERVISOR_XATTR};
+use crate::error::{Result, errno, inode_errno};
+use crate::mount_table::{DAEMON_XATTR, FORGET_XATTR_PREFIX, LOST_WRITES_XATTR, SUPERVISOR_XATTR};
 use crate::node::Link;
 use crate::origin::{ORIGIN_XATTR, Origin};
 use crate::process::Caller;
@@ -14,6 +14,7 @@ use fuser::{Errno, INodeNo};
 use prost::Message;
 use std::ffi::OsStr;
 use std::os::unix::process::parent_id;
+use types::GfsPath;
 
 pub(super) const NAMESPACE: &str = "user.";
 
@@ -41,6 +42,10 @@ impl Vfs {
         }
         if name == ORIGIN_XATTR {
             return Ok(Box::pin(self.origin(caller, id)).await?.encode());
+        }
+        if let Some(path) = name.to_str().and_then(|name| name.strip_prefix(FORGET_XATTR_PREFIX)) {
+            Box::pin(self.forget_tree(&GfsPath::parse(path).map_err(errno)?)).await?;
+            return Ok(Vec::new());
         }
         let scope = acl::scope_of(name);
         let may_be_permission_check = scope.is_some() && self.config.options.default_permissions;
