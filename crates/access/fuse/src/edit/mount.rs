@@ -17,6 +17,7 @@ use client::resumable::{Pipeline, policy};
 use client::{FileSystem, Freshness, Reader, WriteOptions};
 use fuser::Errno;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
@@ -35,6 +36,13 @@ pub(crate) struct MountHost<'a> {
     node: &'a Node,
     /// `fs` is [`Vfs::substitute_writer`].
     is_substitute: bool,
+    /// Explains a loss, because an errno lacks the store's own words.
+    last_upload_error: Mutex<Option<UploadError>>,
+}
+
+struct UploadError {
+    errno: Errno,
+    message: String,
 }
 
 pub(crate) struct Stream {
@@ -52,7 +60,14 @@ impl<'a> Editor<'a, MountHost<'a>> {
         // A node without changes follows appends by other clients.
         content.changes.take_if(|changes| !changes.edit.is_based_on(base.id));
         let changes: &mut OpenEdit = content.changes.get_or_insert_with(|| Box::new(Changes::new(Edit::new(base))));
-        let host = MountHost { vfs, fs: Cow::Borrowed(fs), actor, node, is_substitute: false };
+        let host = MountHost {
+            vfs,
+            fs: Cow::Borrowed(fs),
+            actor,
+            node,
+            is_substitute: false,
+            last_upload_error: Mutex::default(),
+        };
         Editor { host, changes, is_early: false }
     }
 
@@ -62,6 +77,21 @@ impl<'a> Editor<'a, MountHost<'a>> {
 }
 
 impl MountHost<'_> {
+    /// Runs a step of an upload, and remembers its error.
+    fn upload_step<'a, T>(
+        &'a self,
+        step: impl Future<Output = client::files::Result<T>> + Send + 'a,
+    ) -> BoxFuture<'a, Uploaded<T>> {
+        Box::pin(async move {
+            step.await.map_err(|error| {
+                let message = error.to_string();
+                let failure = Failure::from(error);
+                *self.last_upload_error.lock() = Some(UploadError { errno: failure.errno, message });
+                failure
+            })
+        })
+    }
+
     /// Makes the next `open` see a merge. It would otherwise share a newer node that has changes, and lacks the merge.
     fn supersede_newer_node(&self) {
         let Some(newer) = self.vfs.nodes.newest(self.node.inode).filter(|newest| newest.id != self.node.id) else {
@@ -176,7 +206,9 @@ impl Host for MountHost<'_> {
 
     fn report_loss(&self, errno: Errno) {
         self.vfs.fail_writers(self.node, errno);
-        self.vfs.report_lost_write(self.node, errno, "the upload failed");
+        let error = self.last_upload_error.lock().take().filter(|error| error.errno == errno);
+        let reason = error.map(|error| format!(": {}", error.message)).unwrap_or_default();
+        self.vfs.report_lost_write(self.node, errno, &format!("the upload failed{reason}"));
     }
 
     fn warn(&self, message: &str) {
@@ -244,7 +276,7 @@ impl Host for MountHost<'_> {
     }
 
     fn begin(&self, current: Arc<Entry>, basis: Basis) -> BoxFuture<'_, Uploaded<Stream>> {
-        Box::pin(async move {
+        self.upload_step(async move {
             let status = &current.status;
             // The master lets an owner replace a read-only file only if the commit is conditional on the file's
             // generation. A substitute user must not replace a file that has taken the name.
@@ -277,15 +309,15 @@ impl Host for MountHost<'_> {
 
     fn send<'a>(&'a self, stream: &'a mut Stream, data: &'a [u8]) -> BoxFuture<'a, Uploaded<()>> {
         let memory = self.vfs.budget.write_behind.semaphore();
-        Box::pin(async move { Ok(stream.pipeline.write(data, &memory).await?) })
+        self.upload_step(async move { stream.pipeline.write(data, &memory).await })
     }
 
     fn make_irreplaceable<'a>(&'a self, stream: &'a mut Stream) -> BoxFuture<'a, Uploaded<()>> {
-        Box::pin(async move { Ok(stream.pipeline.make_irreplaceable().await?) })
+        self.upload_step(stream.pipeline.make_irreplaceable())
     }
 
     fn finish(&self, stream: Stream, fence: Option<SessionId>) -> BoxFuture<'_, Uploaded<Box<Draft>>> {
-        Box::pin(async move {
+        self.upload_step(async move {
             let mut draft = stream.pipeline.finish().await?;
             if let Some(session) = fence {
                 draft.fence(session);
@@ -297,11 +329,13 @@ impl Host for MountHost<'_> {
     fn commit(&self, draft: Box<Draft>, is_joint: bool) -> BoxFuture<'_, Uploaded<Arc<Entry>>> {
         // Data that joins another client's gets the master's time, which is not older than that one's.
         let modified = self.node.dirty().filter(|dirty| dirty.is_time_set || !is_joint).map(|dirty| dirty.modified);
-        Box::pin(async move { Ok(Arc::new(Box::pin(draft.commit(Commit { modified, ..Commit::default() })).await?)) })
+        self.upload_step(async move {
+            Ok(Arc::new(Box::pin(draft.commit(Commit { modified, ..Commit::default() })).await?))
+        })
     }
 
     fn was_committed(&self, entry: Arc<Entry>, draft: FileId) -> BoxFuture<'_, Uploaded<bool>> {
-        Box::pin(async move { Ok(self.fs.files().was_committed(&entry.status.path, draft).await?) })
+        self.upload_step(async move { self.fs.files().was_committed(&entry.status.path, draft).await })
     }
 
     fn remove_placeholder(&self) -> BoxFuture<'_, ()> {

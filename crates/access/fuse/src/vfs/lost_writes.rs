@@ -10,13 +10,17 @@ use crate::recovery::record::LostWritesRecord;
 use crate::recovery::{Change, Kind};
 use fuser::{Errno, FileHandle};
 
+/// With a path and an errno's text, this much of a cause fits into the attribute that commands read.
+const CAUSE_BYTES_MAX: usize = 2048;
+
 impl Vfs {
     pub fn report_lost_write(&self, node: &Node, errno: Errno, cause: &str) {
         let path = node.path();
         let error = std::io::Error::from_raw_os_error(errno.code());
         tracing::error!(%path, %error, "uncommitted changes are lost, because {cause}");
+        let cause = &cause[..cause.floor_char_boundary(CAUSE_BYTES_MAX)];
         let mut lost = self.lost_writes.lock();
-        *lost = LostWritesRecord { count: lost.count + 1, last: format!("{path}: {error}") };
+        *lost = LostWritesRecord { count: lost.count + 1, last: format!("{path}: {error}, because {cause}") };
         self.records.write([Change::put(Kind::LostWrites, 0, &*lost)]);
     }
 
