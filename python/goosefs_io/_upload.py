@@ -39,6 +39,8 @@ class Upload:
         self._sent_length = 0
         self._flushed_length = 0
         self.has_failed = False
+        # Set once the spool has given up its copy of the data.
+        self.why_no_copy: str | None = None
         self._is_base_checked = time.monotonic() > _append_times.get(path, 0) + RECENT_SECONDS
         if mode == "ab":
             self._writer = self._begin_append(current=self._is_base_checked)
@@ -60,16 +62,17 @@ class Upload:
         self._length += len(source)
         self.has_failed = False
 
-    def keep_copy_if_replacing(self) -> None:
-        """Lets a replacement use the whole spool, because `commit_without_replacing` needs its copy."""
+    def keep_copy_if_replacing(self) -> bool:
+        """Lifts the limit on the copy of a replacement, which `commit_without_replacing` needs. Returns if it did."""
         try:
             self._session.info(self.path)
         except FileNotFoundError:
-            return
+            return False
         except OSError:
             # The file may exist, and the write can outlast an outage.
             pass
         self._writer.keep_copy()
+        return True
 
     def flush(self) -> None:
         """Marks the data so far for `commit_flushed`."""
@@ -177,7 +180,7 @@ class Upload:
     def _send(self) -> None:
         _cancellation.check()
         if self._buffer:
-            self._writer.write(bytes(self._buffer))
+            self.why_no_copy = self._writer.write(bytes(self._buffer))
             self._sent_length += len(self._buffer)
             self._buffer.clear()
 

@@ -20,7 +20,7 @@ OnUnclosed = Literal["keep", "publish", "discard"]
 
 
 class DiscardedFileWarning(RuntimeWarning):
-    """A file was not published under its name, because its writer did not finish it."""
+    """A file was not published under its name, or will not be, because its writer did not finish it."""
 
 
 class WritableFile(io.BufferedIOBase):
@@ -32,6 +32,7 @@ class WritableFile(io.BufferedIOBase):
         self._state = _State(upload, on_unclosed if autocommit else "discard")
         self._autocommit = autocommit
         self._may_need_copy = autocommit and on_unclosed == "keep" and self.mode == "wb"
+        self._needs_copy = False
         self._position = upload.start
         self._is_committed = False
         # The thread that has entered a `with` block for this file.
@@ -55,9 +56,11 @@ class WritableFile(io.BufferedIOBase):
                     upload = self._live_upload()
                     fills_first_chunk = self._position < CHUNK_BYTES <= self._position + len(source)
                     if fills_first_chunk and self._may_need_copy and not self._block_thread:
-                        upload.keep_copy_if_replacing()
+                        self._needs_copy = upload.keep_copy_if_replacing()
                     upload.write(source)
                     self._position += len(source)
+                    if self._needs_copy and upload.why_no_copy and not self._block_thread:
+                        self._warn_of_lost_copy(upload.why_no_copy)
             return view.nbytes
 
     def flush(self) -> None:
@@ -132,6 +135,16 @@ class WritableFile(io.BufferedIOBase):
             self.commit()
         else:
             super().close()
+
+    def _warn_of_lost_copy(self, reason: str) -> None:
+        """Warns once, while the user can still stop a long save that would be in vain."""
+        self._needs_copy = False
+        warnings.warn(
+            f"{self.path} will be discarded unless it is closed, because it did not fit into the spool: {reason}. "
+            'Close the file, use a `with` block, or set the option on_unclosed="publish"',
+            DiscardedFileWarning,
+            stacklevel=3,
+        )
 
     def _live_upload(self) -> Upload:
         if self._state.upload is None:

@@ -9,7 +9,7 @@ use crate::writer::{self, Headers, Writer};
 use client::files::{Change, Condition, Entry, Existing, List, Lookup, Time};
 use client::guard::Guard;
 use client::recheck::{Needs, recheck};
-use client::resumable::WriterConfig;
+use client::resumable::{Spool, WriterConfig};
 use client::{FileStatus, FileSystem, Freshness, MakeDirectory, Remove};
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
@@ -27,6 +27,7 @@ pub struct State {
     pub fs: FileSystem,
     pub guard: Arc<Guard>,
     pub writers: WriterConfig,
+    pub replacement_spool: Arc<Spool>,
     warnings: Vec<String>,
 }
 
@@ -38,7 +39,8 @@ impl Session {
         // A loader process may start while the masters fail over.
         fs.trust_addresses();
         let writers = writer::config(&settings, fs.config().polling_timeout);
-        let state = State { fs, guard: Arc::default(), writers, warnings: settings.warnings() };
+        let replacement_spool = writer::replacement_spool(&settings, &writers);
+        let state = State { fs, guard: Arc::default(), writers, replacement_spool, warnings: settings.warnings() };
         Ok(Session { state: ProcessLocal::new(state) })
     }
 

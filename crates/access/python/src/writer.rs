@@ -9,8 +9,9 @@ use client::resumable::{self, Spool, WriterConfig};
 use client::{Error, Freshness, WriteOptions};
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
-use settings::Settings;
+use settings::{Settings, Source};
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, MutexGuard, Semaphore};
@@ -29,6 +30,8 @@ pub struct Writer {
 
 struct File {
     writer: resumable::Writer,
+    /// See [`replacement_spool`].
+    replacement_spool: Arc<Spool>,
     /// Stays set after a call that has failed or was interrupted. Only the spool may be used then.
     is_broken: bool,
 }
@@ -36,14 +39,27 @@ struct File {
 pub type Headers = BTreeMap<String, String>;
 
 pub fn config(settings: &Settings, retry_timeout: Duration) -> WriterConfig {
-    let directory = settings.absolute_path_if_set("goosefs.user.file.spool.dir").unwrap_or_else(std::env::temp_dir);
     WriterConfig {
-        spool: Spool::new(directory, settings.bytes(SPOOL_QUOTA), SPOOL_QUOTA),
+        spool: Spool::new(spool_directory(settings), settings.bytes(SPOOL_QUOTA), SPOOL_QUOTA),
         write_behind: Arc::new(Semaphore::new(WRITE_BEHIND_BYTES)),
         copy_bytes: settings.bytes("goosefs.user.file.spool.stream.limit"),
         commit_interval: None,
         retry_timeout,
     }
+}
+
+/// Returns the spool for replacements that may never be closed. Their data is lost without a copy, so only a quota that
+/// the user has set applies to them.
+pub fn replacement_spool(settings: &Settings, writers: &WriterConfig) -> Arc<Spool> {
+    if settings.source(SPOOL_QUOTA) == Source::Default {
+        Spool::up_to_reserve(spool_directory(settings))
+    } else {
+        writers.spool.clone()
+    }
+}
+
+fn spool_directory(settings: &Settings) -> PathBuf {
+    settings.absolute_path_if_set("goosefs.user.file.spool.dir").unwrap_or_else(std::env::temp_dir)
 }
 
 /// Returns the options for a new content. The headers of a replaced object are dropped, because they describe the old one.
@@ -64,7 +80,7 @@ pub async fn create(session: &State, path: &str, umask: u16, options: Begin) -> 
     check_target(session, &parsed, options.condition).await?;
     let files = session.fs.files().with_umask(umask);
     let file = Box::pin(resumable::Writer::create(files, parsed, options, session.writers.clone())).await?;
-    Ok(Writer::new(path, 0, file))
+    Ok(Writer::new(session, path, 0, file))
 }
 
 /// Continues a file, and adds `headers` to those that it has.
@@ -77,12 +93,13 @@ pub async fn append(session: &State, path: &str, freshness: Option<Freshness>, h
     }
     let options = Begin { headers: Some(headers), ..Begin::default() };
     let file = resumable::Writer::append(files, &entry, options, session.writers.clone());
-    Ok(Writer::new(path, entry.status.length, file))
+    Ok(Writer::new(session, path, entry.status.length, file))
 }
 
 impl Writer {
-    fn new(path: &str, start_offset: u64, writer: resumable::Writer) -> Writer {
-        let file = ProcessLocal::new(Mutex::new(File { writer, is_broken: false }));
+    fn new(session: &State, path: &str, start_offset: u64, writer: resumable::Writer) -> Writer {
+        let replacement_spool = session.replacement_spool.clone();
+        let file = ProcessLocal::new(Mutex::new(File { writer, replacement_spool, is_broken: false }));
         Writer { path: path.to_owned(), start_offset, file }
     }
 
@@ -102,12 +119,13 @@ impl Writer {
         self.start_offset
     }
 
-    fn write(&self, py: Python<'_>, data: &[u8]) -> PyResult<()> {
+    /// Returns why the spool has no copy of the data, or `None` if it has one.
+    fn write(&self, py: Python<'_>, data: &[u8]) -> PyResult<Option<String>> {
         wait(py, async {
             let mut file = self.begin_call().await?;
             file.writer.write(data).await?;
             file.is_broken = false;
-            Ok(())
+            Ok(file.writer.why_no_copy().map(str::to_owned))
         })
     }
 
@@ -117,7 +135,9 @@ impl Writer {
 
     fn keep_copy(&self, py: Python<'_>) -> PyResult<()> {
         wait(py, async {
-            self.file.lock().await.writer.keep_copy();
+            let mut file = self.file.lock().await;
+            let spool = file.replacement_spool.clone();
+            file.writer.keep_copy_in(spool);
             Ok(())
         })
     }

@@ -12,12 +12,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use tokio::task::block_in_place;
 
+/// A spool without a quota may hold this many bytes for each one that stays free on its disk.
+const BYTES_PER_FREE_BYTE: u64 = 7;
+
 /// A directory with a limit on the total length of its files' data. Holes count in full.
 pub struct Spool {
     directory: PathBuf,
     limit_bytes: u64,
     /// The setting that raises the limit, for error messages.
     limit_key: &'static str,
+    /// Whether the free space of the disk is the limit.
+    keeps_reserve: bool,
     used_bytes: AtomicU64,
 }
 
@@ -30,7 +35,13 @@ pub struct SpoolFile {
 
 impl Spool {
     pub fn new(directory: PathBuf, limit_bytes: u64, limit_key: &'static str) -> Arc<Spool> {
-        Arc::new(Spool { directory, limit_bytes, limit_key, used_bytes: AtomicU64::new(0) })
+        Arc::new(Spool { directory, limit_bytes, limit_key, keeps_reserve: false, used_bytes: AtomicU64::new(0) })
+    }
+
+    /// Returns a spool without a quota. It leaves an eighth of the space that its disk would otherwise have free.
+    pub fn up_to_reserve(directory: PathBuf) -> Arc<Spool> {
+        let used_bytes = AtomicU64::new(0);
+        Arc::new(Spool { directory, limit_bytes: u64::MAX, limit_key: "", keeps_reserve: true, used_bytes })
     }
 
     /// Opens an unnamed file for its owner alone, creating the directory if it is missing.
@@ -70,6 +81,21 @@ impl Spool {
 
     pub fn is_nearly_full(&self) -> bool {
         self.used_bytes() >= self.limit_bytes / 8 * 7
+    }
+
+    /// Fails if writing `growth` more bytes, which are counted as used already, would cut into the disk's reserve.
+    fn check_reserve(&self, file: &File, growth: u64) -> io::Result<()> {
+        if !self.keeps_reserve || growth == 0 {
+            return Ok(());
+        }
+        // Some file systems report no size. Only a failed write shows their limit.
+        let Some(disk) = rustix::fs::fstatvfs(file).ok().filter(|disk| disk.f_blocks > 0) else { return Ok(()) };
+        let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
+        if free_bytes.saturating_sub(growth) >= self.used_bytes() / BYTES_PER_FREE_BYTE {
+            return Ok(());
+        }
+        let message = format!("its disk must keep a reserve, and has only {} free", types::size(free_bytes));
+        Err(io::Error::new(io::ErrorKind::StorageFull, message))
     }
 
     /// Runs blocking I/O, and adds the directory and a remedy to its error.
@@ -115,7 +141,8 @@ impl SpoolFile {
                 format!("the spool is full: it holds {used} bytes and needs {growth} more; raise {limit_key}");
             return Err(io::Error::new(io::ErrorKind::StorageFull, message));
         }
-        if let Err(error) = self.spool.perform(|| apply(&self.file)) {
+        let checked_apply = || self.spool.check_reserve(&self.file, growth).and_then(|()| apply(&self.file));
+        if let Err(error) = self.spool.perform(checked_apply) {
             used_bytes.fetch_sub(growth, Relaxed);
             self.file.set_len(self.range.end)?;
             return Err(error);

@@ -202,6 +202,20 @@ impl Writer {
         self.config.copy_bytes = u64::MAX;
     }
 
+    /// Like [`Writer::keep_copy`], within the limit of another spool. A copy that has begun stays in its own.
+    #[doc(hidden)]
+    pub fn keep_copy_in(&mut self, spool: Arc<Spool>) {
+        self.keep_copy();
+        self.config.spool = spool;
+    }
+
+    /// Returns why the unpublished data has no copy, if that was given up.
+    #[doc(hidden)]
+    pub fn why_no_copy(&self) -> Option<&str> {
+        let Unpublished::Streamed { why_no_copy } = &self.unpublished else { return None };
+        Some(why_no_copy)
+    }
+
     /// Tells the writer that the file has been renamed since [`Writer::publish`].
     pub fn set_path(&mut self, path: GfsPath) {
         self.path = path;
