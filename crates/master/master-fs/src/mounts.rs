@@ -26,6 +26,12 @@ pub fn name(text: &str) -> Result<Name, Error> {
     Name::new(text.trim_matches('/')).map_err(|err| Error::Rejected(err.into()))
 }
 
+/// Formats a namespace's name as an argument of an advised command.
+pub fn name_as_argument(name: &str) -> String {
+    // A command would take a leading hyphen for an option, and every command also accepts the namespace's path.
+    if name.is_empty() || name.starts_with('-') { shell_word(format!("/{name}")) } else { shell_word(name) }
+}
+
 impl FileSystem {
     /// Checks that the store is reachable, encrypts its secrets and mounts it. Errors include the store's own message.
     pub async fn create_mount(
@@ -121,7 +127,7 @@ impl FileSystem {
             return Ok(());
         }
         let losses = losses.join(". Also, ");
-        let name = shell_word(name.to_string());
+        let name = name_as_argument(name.as_str());
         Err(Error::Refused(format!("{losses}, or discard the data with `goosefs ns delete --force {name}`")))
     }
 

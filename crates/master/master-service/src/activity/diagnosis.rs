@@ -330,7 +330,7 @@ impl Workload<'_> {
 
     /// Returns the namespace as an argument of a command.
     fn namespace(&self) -> String {
-        shell_word(if self.mount.path.is_root() { "/" } else { self.mount.path.file_name() })
+        master_fs::mounts::name_as_argument(self.mount.path.file_name())
     }
 }
 
