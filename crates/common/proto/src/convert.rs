@@ -14,6 +14,7 @@ pub mod fingerprint;
 pub mod freshness;
 pub mod id;
 pub mod job;
+pub mod leadership;
 pub mod limit;
 pub mod load_metadata;
 pub mod mode;

@@ -15,6 +15,8 @@ mod fingerprint;
 mod freshness;
 #[cfg(test)]
 mod fuzz;
+#[doc(hidden)]
+pub mod history;
 mod host_mount;
 mod id;
 mod path;

@@ -72,6 +72,7 @@ impl Core {
             changes.changes.extend(members.as_ref().map(group::record));
             let oldest_intent = self.namespace.intents().next().map_or(u64::MAX, |intent| intent.id.0);
             self.shared.oldest_intent.fetch_min(oldest_intent, Ordering::SeqCst);
+            self.shared.set_leadership_id(self.namespace.leadership());
             self.shared.state.publish(changes).map_err(|err| err.to_string())?;
             self.shared.note_change();
             self.shared.oldest_intent.store(oldest_intent, Ordering::SeqCst);
@@ -97,6 +98,9 @@ impl Core {
         }
         if matches!(entry.op, Op::Format(_)) && self.is_leading {
             self.raise_feature_level(now);
+        }
+        if matches!(entry.op, Op::RaiseRules(_)) && self.is_leading {
+            self.begin_leadership(now);
         }
         let Some(proposal) = ticket.and_then(|ticket| self.proposals.remove(&ticket)) else { return };
         self.shared.metrics.commits.record(now.mono - proposal.since);

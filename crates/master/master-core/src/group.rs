@@ -367,6 +367,8 @@ impl Core {
         self.group.level_proposed_at = Some(now.mono);
         tracing::info!(version, in_force, "raising the feature level: every master supports it");
         self.queue_internal(now, Origin::Housekeeping, Op::RaiseRules(RaiseRules { version }));
+        // Queued requests must not take ids before the leadership that the new level may begin.
+        self.queue.rotate_right(1);
     }
 
     /// Returns whether a member has reported that it does not support this feature level.

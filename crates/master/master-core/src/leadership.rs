@@ -4,7 +4,7 @@ use super::{Core, Now, Origin, Ticket};
 use journal::Refused;
 use master_shared::Leadership;
 use master_shared::error::Error;
-use meta::{Done, Op};
+use meta::{BeginLeadership, Done, LEVEL_LEADERSHIPS, Op};
 use types::IntentId;
 
 impl Core {
@@ -27,6 +27,8 @@ impl Core {
             self.raise_feature_level(now);
             self.start_leader_work(now);
             self.recover_once(now);
+            self.has_begun_leadership = false;
+            self.begin_leadership(now);
         } else if !may_stamp && self.is_leading {
             self.is_leading = false;
             self.stop_leader_work();
@@ -36,6 +38,19 @@ impl Core {
             lease_until: self.node.lease_until().unwrap_or_default(),
         });
         self.publish_group_view(now);
+    }
+
+    /// Queues the record of this leadership, once the feature level allows it.
+    pub(super) fn begin_leadership(&mut self, now: Now) {
+        if self.has_begun_leadership || self.namespace.counters().rules < LEVEL_LEADERSHIPS {
+            return;
+        }
+        self.has_begun_leadership = true;
+        let id = self.shared.entropy.next_u64().max(1);
+        self.queue_internal(now, Origin::Housekeeping, Op::BeginLeadership(BeginLeadership { id }));
+        // The entry goes ahead of all others. If this state is a copy, an id that it issued under the previous
+        // leadership could have been issued under that leadership before.
+        self.queue.rotate_right(1);
     }
 
     fn start_leader_work(&mut self, now: Now) {

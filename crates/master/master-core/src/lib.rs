@@ -143,8 +143,10 @@ pub struct Core {
     /// Whether this master leads and has applied an entry of its own term. Only then may it stamp entries.
     is_leading: bool,
     next_proposal: u64,
-    /// The number of the proposal that begins a new incarnation, if one was made.
-    incarnation_proposal: Option<u64>,
+    /// The number of the last proposal that later ones must wait for.
+    barrier_proposal: Option<u64>,
+    /// Whether this master has queued the entry that begins its leadership.
+    has_begun_leadership: bool,
     /// Proposals that were passed to the Raft node and are not applied yet, by number.
     proposals: BTreeMap<u64, Proposal>,
     /// Proposals that were admitted but not yet passed to the Raft node.
@@ -187,6 +189,7 @@ impl Core {
         let stamper = Stamper::new(&namespace);
         shared.groups.set_table(namespace.users());
         shared.set_counters(namespace.counters());
+        shared.set_leadership_id(namespace.leadership());
         if let Some(term) = node.term_at(node.applied()) {
             shared.record_term(node.applied(), term);
         }
@@ -199,7 +202,8 @@ impl Core {
             stamper,
             is_leading: false,
             next_proposal: 1,
-            incarnation_proposal: None,
+            barrier_proposal: None,
+            has_begun_leadership: false,
             proposals: BTreeMap::new(),
             queue: VecDeque::new(),
             batched_items: 0,
@@ -300,7 +304,8 @@ impl Core {
             }
             self.reply_to_confirmed_reads();
             self.update_leadership(now);
-            let may_propose = self.is_leading && !is_blocked && !self.queue.is_empty() && !self.is_batching();
+            let must_wait = is_blocked || self.awaits_barrier() || self.is_batching();
+            let may_propose = self.is_leading && !must_wait && !self.queue.is_empty();
             if !may_propose && (self.has_pending_work() || !output.more) {
                 break;
             }

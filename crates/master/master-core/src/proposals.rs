@@ -55,17 +55,15 @@ impl Core {
         self.is_leading && !self.is_single_master() && self.node.uncommitted() > 0 && self.queue.len() < MAX_ACCUMULATED
     }
 
-    /// Proposes the queued requests. Returns true if no more can be proposed for now.
+    /// Proposes the queued requests. Returns true if the node accepts no more for now.
     pub(super) fn propose_queued(&mut self, now: Now) -> bool {
         if !self.is_leading {
             self.reject_queued();
             return true;
         }
-        // Later entries must wait for the new incarnation, so that they get ids above the range that it skips.
-        if self.incarnation_proposal.is_some_and(|number| self.proposals.contains_key(&number)) {
-            return true;
-        }
-        while let Some(mut proposal) = self.queue.pop_front() {
+        while !self.awaits_barrier()
+            && let Some(mut proposal) = self.queue.pop_front()
+        {
             let feature = proposal.request.op.feature();
             let checked = self.shared.check_feature(feature).and_then(|()| self.check_deadline(now, &proposal));
             if let Err(err) = checked.and_then(|()| self.drop_stale_names(&mut proposal.request.op)) {
@@ -85,12 +83,10 @@ impl Core {
                 Ok(()) => {
                     self.next_proposal += 1;
                     proposal.since = now.mono;
-                    let begins_incarnation = proposal.origin == Origin::Incarnation;
-                    self.proposals.insert(number, proposal);
-                    if begins_incarnation {
-                        self.incarnation_proposal = Some(number);
-                        return true;
+                    if self.is_barrier(&proposal) {
+                        self.barrier_proposal = Some(number);
                     }
+                    self.proposals.insert(number, proposal);
                 }
                 // During a leadership transfer the request waits. It is rejected once the transfer is over, when its
                 // client can find the new leader. Official clients make three attempts, and would otherwise spend all
@@ -113,6 +109,17 @@ impl Core {
             }
         }
         false
+    }
+
+    pub(super) fn awaits_barrier(&self) -> bool {
+        self.barrier_proposal.is_some_and(|number| self.proposals.contains_key(&number))
+    }
+
+    /// Returns whether later entries must wait for this one. After a new incarnation, they get ids above the range that
+    /// it skips. After a new feature level, they follow the leadership that it may begin.
+    fn is_barrier(&self, proposal: &Proposal) -> bool {
+        let may_begin_leadership = matches!(proposal.request.op, Op::RaiseRules(_)) && !self.has_begun_leadership;
+        proposal.origin == Origin::Incarnation || may_begin_leadership
     }
 
     /// Reports the result of a proposal that will not be applied, or whose wait has ended, to its origin.

@@ -1,4 +1,5 @@
-//! goosefs.v1.Quarantine: finds and removes the blocks of files that a restore or a quorum recovery has lost.
+//! goosefs.v1.Quarantine: finds and removes the blocks of files that the masters have lost by
+//! continuing from an older state.
 
 use super::require_principal;
 use crate::background::Services;
@@ -72,7 +73,7 @@ impl Selection {
 
 impl QuarantineService {
     /// Checks the caller's permission and that every file is quarantined. No `files` selects all. Returns `None` if
-    /// the cluster has never skipped an id.
+    /// the cluster has never skipped an id, and no worker is known to have set a block aside.
     async fn select(
         &self,
         caller: &Principal,
@@ -86,7 +87,10 @@ impl QuarantineService {
         }
         let skipped_ids = handle.read(|read| meta::skipped_containers(read)).await?;
         if files.is_empty() {
-            return Ok((!skipped_ids.ranges.is_empty()).then_some(Selection::All));
+            let has_blocks = |worker: &Worker| worker.quarantine(ContainerId(0)).next().is_some();
+            let may_have_blocks =
+                !skipped_ids.ranges.is_empty() || handle.shared.registry.lock().list().any(has_blocks);
+            return Ok(may_have_blocks.then_some(Selection::All));
         }
         let next = handle.shared.counters().map(|counters| counters.next_container).unwrap_or_default();
         let check = |raw: &i64| {

@@ -2,6 +2,7 @@
 
 mod clients;
 mod copies;
+mod history;
 mod quota;
 mod reports;
 mod resolve;
@@ -233,6 +234,11 @@ impl WorkerMaster for WorkerService {
             response.get_mut().grant_issuer = issuer;
         }
         Ok(response)
+    }
+
+    async fn judge_history(&self, request: Request<JudgeHistoryRequest>) -> RpcResult<JudgeHistoryResponse> {
+        self.require_session(&request)?;
+        Ok(Response::new(self.judge(request.get_ref()).await?))
     }
 
     async fn stop_worker(&self, request: Request<StopWorkerRequest>) -> RpcResult<StopWorkerResponse> {

@@ -92,6 +92,7 @@ pub struct Shared {
     pub state: Published<dyn meta::Store>,
     counters: RwLock<Option<Arc<meta::Counters>>>,
     applied: AtomicU64,
+    leadership_id: AtomicU64,
     group: GroupStatus,
     pub fitness: Mutex<fitness::Fitness>,
     pub master_certificates: Mutex<MasterCertificates>,
@@ -154,6 +155,7 @@ impl Shared {
             state,
             counters: RwLock::default(),
             applied: AtomicU64::new(applied.0),
+            leadership_id: AtomicU64::new(0),
             group: GroupStatus::default(),
             master_certificates: Mutex::default(),
             started: clock.monotonic(),
@@ -195,6 +197,15 @@ impl Shared {
 
     pub fn set_applied(&self, index: LogIndex) {
         self.applied.store(index.0, Ordering::Release);
+    }
+
+    /// Returns the id of the newest leadership, which is never older than the published state.
+    pub fn leadership_id(&self) -> u64 {
+        self.leadership_id.load(Ordering::SeqCst)
+    }
+
+    pub fn set_leadership_id(&self, id: u64) {
+        self.leadership_id.store(id, Ordering::SeqCst);
     }
 
     /// Returns the namespace's counters, which are never newer than the published state. Returns `None` before the

@@ -612,7 +612,7 @@ fn check_state_record(read: &dyn Read, key: &[u8], value: &Bytes) -> Result<(), 
         // `check_fixed_state` checks these.
         StateKey::Counters | StateKey::SkippedContainers | StateKey::Pins => Ok(()),
         // The value is never read.
-        StateKey::Suspended | StateKey::TokenChild => Ok(()),
+        StateKey::Suspended | StateKey::TokenChild | StateKey::Leadership => Ok(()),
         StateKey::TrackingPeriods => decode_record::<TrackingPeriods>(value).map(drop),
         StateKey::AccessBitmap => decode_record::<AccessBitmap>(value).map(drop),
         StateKey::ManifestPage => decode_record::<ManifestPage>(value).map(drop),

@@ -19,7 +19,7 @@ use types::{
 };
 
 /// The highest feature level that this release supports. A feature level is a version of the apply logic.
-pub const MAX_FEATURE_LEVEL: u32 = 25;
+pub const MAX_FEATURE_LEVEL: u32 = 26;
 /// The feature level of a new journal, regardless of the release that created it. [`RaiseRules`] raises it.
 pub const FIRST_FEATURE_LEVEL: u32 = 1;
 /// From this level, requesting a persist that is waiting for a retry cancels the retry delay.
@@ -101,6 +101,8 @@ pub const LEVEL_EDITS: u32 = 25;
 pub const LEVEL_CLAIMS: u32 = 25;
 /// From this level, buckets at different endpoints do not overlap, and a local store's directory is recorded.
 pub const LEVEL_STORE_IDENTITY: u32 = 25;
+/// From this level, each leadership is recorded, so that workers recognise state that was put back from a copy.
+pub const LEVEL_LEADERSHIPS: u32 = 26;
 
 /// The ids that the leader reserves for the inodes that an entry may create: `count` inode ids starting at `inode`, and
 /// `count` containers starting at `container`. A rejected entry consumes them too.
@@ -191,6 +193,7 @@ pub enum Op {
     Table(Box<crate::TableOp>),
     /// A [`CreateFile`] of an official client, which leaves the file behind if the write fails.
     CreateOfficialFile(CreateFile),
+    BeginLeadership(crate::BeginLeadership),
 }
 
 /// Reports the result of one step of a rename or delete. Returns `Done::Pending` while the operation continues. Ids: 1

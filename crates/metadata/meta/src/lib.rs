@@ -29,6 +29,7 @@ mod index;
 mod invariants;
 mod job;
 mod key;
+mod leaderships;
 mod limits;
 mod lock;
 mod namespace;
@@ -98,6 +99,7 @@ pub use job::*;
 pub use key::{
     Key, ROOT, ROOT_MOUNT, StateKey, container_key, edge_key, edge_range, inode_key, intent_key, mount_key, worker_key,
 };
+pub use leaderships::{BeginLeadership, leaderships};
 pub use limits::{Limit, LimitScope, Limits, SetLimits, active_job_counts, limits};
 pub use lock::{HeldLock, InodeLocks, Lock, LockKind, LockOwner, LockRange, check_lockable, locks, next_locks};
 pub use namespace::{Namespace, RepairOutcome};

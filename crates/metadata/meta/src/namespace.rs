@@ -261,6 +261,10 @@ impl Namespace {
     pub fn cluster(&self) -> Option<ClusterId> {
         self.counters.cluster
     }
+    /// Returns the id of the newest leadership.
+    pub fn leadership(&self) -> u64 {
+        self.index.leadership
+    }
     /// Returns the index of the last applied entry.
     pub fn applied(&self) -> LogIndex {
         self.counters.applied

@@ -107,6 +107,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &Op) -> Outcome {
         Op::BeginPersist(op) => begin_persist::apply(step, op),
         Op::AnnounceStream(op) => announce_stream::apply(step, op),
         Op::BeginIncarnation(op) => begin_incarnation::apply(step, op),
+        Op::BeginLeadership(op) => crate::leaderships::apply(step, op),
         Op::HoldPersist(op) => hold_persist::apply(step, op),
         Op::Repair(op) => repair::apply(step, op),
         Op::NoteUse(op) => note_use::apply(step, op),

@@ -253,6 +253,12 @@ pub fn skipped_containers(read: &dyn Read) -> Result<SkippedContainers, StoreErr
     Ok(fetch(read, Family::State, StateKey::SkippedContainers)?.unwrap_or_default())
 }
 
+/// Returns the lowest container that has not been issued.
+pub fn next_container(read: &dyn Read) -> Result<ContainerId, StoreError> {
+    let counters: Option<crate::Counters> = fetch(read, Family::State, StateKey::Counters)?;
+    Ok(counters.map(|counters| counters.next_container).unwrap_or_default())
+}
+
 /// Returns the set of pinned inodes.
 pub fn pins(read: &dyn Read) -> Result<Pins, StoreError> {
     Ok(fetch(read, Family::State, StateKey::Pins)?.unwrap_or_default())

@@ -519,9 +519,18 @@ impl SkippedContainers {
     /// Returns whether another history allocated `container`, given the `next` one that this history will allocate.
     /// Each restore of one backup skips a different range, so the ids of an earlier restore may lie far ahead.
     pub fn is_foreign(&self, container: ContainerId, next: ContainerId) -> bool {
+        self.foreign_ranges(next).any(|range| range.contains(&container))
+    }
+
+    /// Returns the ranges of [`SkippedContainers::is_foreign`]. They include the containers that workers set aside.
+    pub fn foreign_ranges(&self, next: ContainerId) -> impl Iterator<Item = std::ops::Range<ContainerId>> {
         // No master lags its leader by this many new files.
         const LAG_MAX: u64 = 1 << 24;
-        self.contains(container) || (!self.ranges.is_empty() && container.0 > next.0.saturating_add(LAG_MAX))
+        let mut far_ahead = ContainerId(next.0.saturating_add(LAG_MAX + 1));
+        if self.ranges.is_empty() {
+            far_ahead = far_ahead.max(types::history::SET_ASIDE.start);
+        }
+        self.ranges.iter().map(|(from, to)| *from..*to).chain([far_ahead..ContainerId(u64::MAX)])
     }
 
     pub fn contains(&self, container: ContainerId) -> bool {

@@ -160,6 +160,7 @@ impl Master {
             has_quota: false,
             directory: String::new(),
             preview: Default::default(),
+            leadership: None,
             sole_worker: state.sole_worker,
         })
     }

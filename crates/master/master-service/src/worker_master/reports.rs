@@ -207,6 +207,7 @@ impl WorkerService {
             store_orders,
             users: sends_users.then(|| proto::convert::user_table::to_wire(&users)),
             usage_recorded,
+            leadership: leads.then(|| shared.leadership_id()),
             ..heartbeat_response(commands)
         }))
     }

@@ -285,7 +285,9 @@ impl WorkerService {
                 let shared = &self.handle.shared;
                 shared.streams.lock().record_report(successor.spot.inode.container, shared.clock.monotonic());
             }
-            response.successor = Some(Box::new(describe(&self.handle.shared, &successor, file, Access::Read)));
+            let successor = describe(&self.handle.shared, &successor, file, Access::Read);
+            response.leadership = successor.leadership;
+            response.successor = Some(Box::new(successor));
         }
         Ok(())
     }
@@ -346,6 +348,7 @@ pub(crate) fn describe(shared: &Shared, status: &FileStatus, file: &File, access
         has_quota: false,
         directory: resolved.path.parent().map(|parent| parent.as_str().to_owned()).unwrap_or_default(),
         preview: Default::default(),
+        leadership: Some(shared.leadership_id()),
     }
 }
 

@@ -49,6 +49,7 @@ impl Op {
             | Op::BeginPersist(_)
             | Op::AnnounceStream(_)
             | Op::BeginIncarnation(_)
+            | Op::BeginLeadership(_)
             | Op::HoldPersist(_)
             | Op::NoteUse(_)
             | Op::Expire(_)

@@ -93,6 +93,7 @@ impl Op {
             Op::RecordCapabilities(_) => Feature::CAPABILITIES,
             Op::CreateOfficialFile(_) => Feature::OFFICIAL_FILES,
             Op::Table(_) => Feature::TABLES,
+            Op::BeginLeadership(_) => Feature::LEADERSHIPS,
         }
     }
 }

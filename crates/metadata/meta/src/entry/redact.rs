@@ -62,6 +62,7 @@ impl Op {
             | Op::BeginPersist(_)
             | Op::AnnounceStream(_)
             | Op::BeginIncarnation(_)
+            | Op::BeginLeadership(_)
             | Op::HoldPersist(_)
             | Op::Repair(_)
             | Op::NoteUse(_)

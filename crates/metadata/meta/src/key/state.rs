@@ -93,6 +93,8 @@ state_keys! {
     TokenCount b"token-count/" TOKEN_INDEX;
     /// Followed by the parent credential and the token id. The value is empty.
     TokenChild b"token-child/" TOKEN_INDEX;
+    /// Followed by the log index, the id and the first container. The value is empty.
+    Leadership b"leadership/" LEADERSHIPS;
 }
 
 impl StateKey {

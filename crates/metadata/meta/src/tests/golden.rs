@@ -229,6 +229,7 @@ fn ops() -> Vec<(&'static str, Op)> {
             mode: Mode::new(0o644),
             write_type: Some(WriteType::Through),
         }),
+        Op::BeginLeadership(BeginLeadership { id: 7 }),
     ];
     ops.into_iter().map(|op| (op_name(&op), op)).collect()
 }
@@ -332,6 +333,7 @@ fn op_name(op: &Op) -> &'static str {
         Op::RecordCapabilities(_) => "RecordCapabilities",
         Op::CreateOfficialFile(_) => "CreateOfficialFile",
         Op::Table(_) => "Table",
+        Op::BeginLeadership(_) => "BeginLeadership",
         Op::Credential(_) => "Credential",
         Op::CreatePrivateMount(_) => "CreatePrivateMount",
         Op::Job(_) => "Job",

@@ -116,6 +116,7 @@ fn state_members(key: StateKey) -> BTreeSet<String> {
         | StateKey::LiveChunk
         | StateKey::Members
         | StateKey::Suspended
+        | StateKey::Leadership
         | StateKey::TokenChild => BTreeSet::new(),
         StateKey::Counters => members::<Counters>(),
         StateKey::SkippedContainers => members::<SkippedContainers>(),

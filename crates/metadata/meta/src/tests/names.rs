@@ -228,3 +228,18 @@ fn directory_is_flat_until_it_first_has_a_subdirectory() {
     world.run_ok("rm /a/b/c");
     assert_eq!(is_flat(&world), [false; 3], "the directory once had a subdirectory");
 }
+
+#[test]
+fn each_leadership_records_the_first_container_that_it_issues() {
+    let mut world = World::with("/a/");
+    world.run(Op::RaiseRules(RaiseRules { version: LEVEL_LEADERSHIPS })).outcome.unwrap();
+    let mut expected = vec![types::history::Leadership::INITIAL];
+    // The ids are random, so their order says nothing.
+    for id in [9, 3] {
+        expected.push(types::history::Leadership { id, first: world.namespace.counters().next_container });
+        world.run(Op::BeginLeadership(BeginLeadership { id })).outcome.unwrap();
+        assert_eq!(world.namespace.leadership(), id);
+    }
+    assert_eq!(leaderships(&world.store).unwrap(), expected);
+    assert_eq!(Namespace::open(&world.store).unwrap().leadership(), 3);
+}
