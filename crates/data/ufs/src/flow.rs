@@ -2,11 +2,12 @@
 //!
 //! Nothing here assumes a speed. A [`Flow`] measures its requests, and uses the measurements for three decisions:
 //!
-//! - `controller` decides how many requests run at once, and `queue` which ones.
+//! - `controller` decides how many requests run at once, and `queue` which ones. `overflow` applies that to memory.
 //! - `watch` tells a silent request from a slow one.
 //! - `stragglers` decides when a late request is sent again.
 
 mod controller;
+mod overflow;
 mod queue;
 mod rate;
 mod sample;
@@ -17,6 +18,7 @@ mod watch;
 
 use controller::Controller;
 pub(crate) use controller::Widths;
+pub(crate) use overflow::Overflow;
 use parking_lot::Mutex;
 use queue::Queue;
 pub use queue::{Priority, PriorityCell};
@@ -43,6 +45,8 @@ pub struct Flow {
 struct State {
     controller: Controller,
     queue: Queue,
+    /// The number of parts that hold an [`Overflow`].
+    overflowing: usize,
     stragglers: Stragglers,
     connection_rate: ConnectionRate,
     sample: Sample,
@@ -70,6 +74,7 @@ impl Flow {
         let state = State {
             controller,
             queue: Queue::default(),
+            overflowing: 0,
             stragglers: Stragglers::default(),
             connection_rate: ConnectionRate::default(),
             sample: Sample::default(),

@@ -20,6 +20,25 @@ pub trait UploadBuffers: Send + Sync {
 
     /// Creates an empty, unlinked file that is open for reading and writing. May block.
     fn spill_file(&self) -> io::Result<File>;
+
+    /// Like [`UploadBuffers::spill_file`], for a part that could also wait for memory. The file's first `bytes` must be
+    /// allocated, so that a disk that fills cannot fail the upload. Returns `None` if the part should wait. May block.
+    fn overflow_file(&self, _bytes: u64) -> Option<SpillFile> {
+        None
+    }
+}
+
+/// A file that buffers a part, with the reservation that ends when it is closed.
+#[non_exhaustive]
+pub struct SpillFile {
+    pub file: File,
+    pub reservation: Reservation,
+}
+
+impl SpillFile {
+    pub fn new(file: File, reservation: Reservation) -> SpillFile {
+        SpillFile { file, reservation }
+    }
 }
 
 /// Records multipart uploads, so that [`crate::UnderStore::abort_upload`] can remove them after a crash.

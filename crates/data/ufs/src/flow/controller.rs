@@ -108,6 +108,11 @@ impl Controller {
         share.max(self.width.min(Flow::INITIAL_STREAM_WIDTH))
     }
 
+    /// Returns how many parts may go beyond the memory budget: as many as the width for one file has gained.
+    pub fn overflow_width(&self) -> usize {
+        self.stream_width().saturating_sub(Flow::INITIAL_STREAM_WIDTH)
+    }
+
     /// Returns whether an additional request would only delay the others, or be refused.
     pub fn is_saturated(&self) -> bool {
         self.is_queueing || self.now < self.cautious_until

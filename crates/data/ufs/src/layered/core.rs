@@ -270,13 +270,17 @@ impl Core {
     ) -> Result<T, UfsError> {
         let cost = request.cost;
         let part_bytes = if let RequestCost::Part(bytes) = cost { Some(bytes) } else { None };
-        let is_resend = attempts.timeouts > 0 && part_bytes.is_some_and(|bytes| attempts.sent_bytes >= bytes);
-        let _turn = if is_resend { Box::pin(parts::wait_to_resend(self, attempts)).await } else { None };
+        let waiting = part_bytes.map(|_| Arc::clone(&self.parts.waiting));
+        let _turn = match part_bytes {
+            Some(bytes) => Box::pin(parts::wait_for_turn(self, bytes, attempts)).await,
+            None => None,
+        };
         self.throttle(RateKind::StoreRequests, 1).await;
         let _permit = match cost.is_transfer() {
             true => Either::Left(self.write_permit().await),
             false => Either::Right(self.permit(&self.calls, self.options.attempt_timeout, request).await?),
         };
+        drop(waiting);
         let watch = Watch::repeating(self.role(cost), attempts.sent_bytes);
         let part = part_bytes.map(|bytes| OpenPart::begin(self, bytes));
         let expiry = match &part {
@@ -352,20 +356,24 @@ impl Core {
     }
 
     fn record_failure(&self, cost: RequestCost, watch: &Watch, attempts: &mut Attempts, error: &UfsError) {
-        let mut may_wait_longer = false;
+        let mut has_better_chance = false;
         if let Failure::TimedOut { after_ms } = error.failure() {
             attempts.silence += Duration::from_millis(*after_ms);
-            may_wait_longer = matches!(cost, RequestCost::Part(_)) && attempts.silence < self.options.transfer_timeout;
+            has_better_chance =
+                matches!(cost, RequestCost::Part(_)) && attempts.silence < self.options.transfer_timeout;
             // An attempt that stays open waits longer anyway, and only its answer shows that the store is slow.
             if !cost.may_race() {
                 attempts.timeouts += 1;
                 self.recent_timeouts.record_timeout(cost);
             }
+        } else if parts::was_reset(self, cost, watch) {
+            attempts.resets += 1;
+            has_better_chance = attempts.resets <= parts::RESETS_UNTIL_ALONE;
         }
         // A transfer's retry period starts at its first failure, so a request that timed out is retried too. It starts
-        // again if the request got further than before, or can still be given more time.
+        // again if the request got further than before, or can still be given more time or more of the link.
         let has_advanced = watch.sent_bytes() > attempts.sent_bytes + QUEUED_BYTES_MIN;
-        if cost.is_transfer() && (attempts.count == 1 || has_advanced || may_wait_longer) {
+        if cost.is_transfer() && (attempts.count == 1 || has_advanced || has_better_chance) {
             attempts.started = Instant::now();
             attempts.count = 1;
         }

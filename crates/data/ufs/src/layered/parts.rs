@@ -1,4 +1,4 @@
-//! Decides when a silent part of an upload is cancelled and sent again.
+//! Decides when a silent part of an upload is cancelled, and when a part is sent again.
 //!
 //! The request may be lost. But it may also wait in a proxy that has buffered it, or in a store that writes one part after
 //! another, and then sending it again only adds to the queue. The answers to other parts tell these cases apart.
@@ -8,22 +8,39 @@ use super::limits::{Limits, RequestCost};
 use super::retry::Attempts;
 use super::{QUEUED_BYTES_MIN, UPLOAD_WIDTH_MIN};
 use crate::flow::Watch;
+use futures::future::Either;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep};
 
 /// How often a part is examined once it has been silent for an `attempt_timeout`.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// A part may take this many times as long as another one that was answered meanwhile, and its timeout on top.
 const PEER_FACTOR: u32 = 2;
+/// After this many resets a part is sent alone, so that it gets the whole link and can finish before the next one.
+pub(super) const RESETS_UNTIL_ALONE: u32 = 2;
+/// A reset counts if the attempt had advanced for 1/N of an `attempt_timeout`. A fast link finishes a part sooner, and
+/// would gain nothing from stopping the others.
+const RESET_AGE_DIVISOR: u32 = 3;
 
 /// The parts that are being sent to one store.
 pub(super) struct OpenParts {
     table: Mutex<Table>,
     /// Narrows the parts that were delivered, but timed out.
     resends: Semaphore,
+    /// Every attempt shares this, unless its part is sent alone.
+    link: RwLock<()>,
+    /// Each attempt holds a clone until it begins.
+    pub waiting: Arc<()>,
+}
+
+/// An attempt's place on the link.
+pub(super) struct Turn<'a> {
+    _resend: Option<SemaphorePermit<'a>>,
+    _link: Either<RwLockReadGuard<'a, ()>, RwLockWriteGuard<'a, ()>>,
 }
 
 #[derive(Default)]
@@ -52,22 +69,51 @@ pub(super) struct OpenPart<'a> {
 
 impl Default for OpenParts {
     fn default() -> OpenParts {
-        OpenParts { table: Mutex::default(), resends: Semaphore::new(UPLOAD_WIDTH_MIN) }
+        OpenParts {
+            table: Mutex::default(),
+            resends: Semaphore::new(UPLOAD_WIDTH_MIN),
+            link: RwLock::new(()),
+            waiting: Arc::default(),
+        }
     }
 }
 
-/// Waits until a part that was delivered but timed out may be sent again. Parts that have shared a link behind a proxy
-/// would time out again if they all restarted together. Hold the result during the attempt.
-pub(super) async fn wait_to_resend<'a>(core: &'a Core, attempts: &mut Attempts) -> Option<SemaphorePermit<'a>> {
+impl OpenParts {
+    /// Returns whether a part waits for its turn, a permit or a rate limit.
+    pub fn has_waiters(&self) -> bool {
+        Arc::strong_count(&self.waiting) > 1
+    }
+}
+
+/// Waits until a part of this size may be sent. Parts that have failed because they shared the link would fail again if
+/// they all restarted together. Hold the result during the attempt.
+pub(super) async fn wait_for_turn<'a>(core: &'a Core, bytes: u64, attempts: &mut Attempts) -> Option<Turn<'a>> {
     let called_at = Instant::now();
-    let permit = tokio::select! {
+    let parts = &core.parts;
+    let has_timed_out_in_proxy = attempts.timeouts > 0 && attempts.sent_bytes >= bytes;
+    let is_alone = attempts.resets >= RESETS_UNTIL_ALONE;
+    let turn = async {
+        let resend = if has_timed_out_in_proxy { parts.resends.acquire().await.ok() } else { None };
+        let link = match is_alone {
+            true => Either::Right(parts.link.write().await),
+            false => Either::Left(parts.link.read().await),
+        };
+        Turn { _resend: resend, _link: link }
+    };
+    let turn = tokio::select! {
         biased;
-        permit = core.parts.resends.acquire() => permit.ok(),
+        turn = turn => Some(turn),
         // A dead store must not fail the parts one group after another.
         () = core.uploads.silent_for(core.options.transfer_timeout / 2) => None,
     };
     attempts.started += called_at.elapsed();
-    permit
+    turn
+}
+
+/// Returns whether an attempt that has failed without a timeout was cut off because it took too long.
+pub(super) fn was_reset(core: &Core, cost: RequestCost, watch: &Watch) -> bool {
+    matches!(cost, RequestCost::Part(bytes) if watch.sent_bytes() < bytes)
+        && watch.active_time() >= core.options.attempt_timeout / RESET_AGE_DIVISOR
 }
 
 impl OpenPart<'_> {

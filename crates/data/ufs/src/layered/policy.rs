@@ -7,12 +7,17 @@ use super::limits::RequestCost;
 use super::retry::Attempts;
 use super::{QUEUED_BYTES_MIN, mark_unknown_if_no_response};
 use crate::error::{Failure, UfsError, Verb};
-use crate::flow::{Flow, Priority, PriorityCell, Slot};
+use crate::flow::{Flow, Overflow, Priority, PriorityCell, Slot};
 use crate::key::Key;
 use crate::upload::UploadLog;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
 use types::RateKind;
+
+/// How often a completion that is silent renews the progress that clients are told about.
+const COMPLETION_REPORT_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The policy of a [`crate::Layered`]. The default sends each request once, without a deadline.
 #[derive(Clone, Default)]
@@ -36,6 +41,30 @@ impl RequestPolicy {
     pub(crate) async fn wait_for_turn(&self, bytes: u64) -> Option<Slot> {
         let uploads = self.uploads().filter(|_| bytes >= QUEUED_BYTES_MIN)?;
         Some(uploads.enter(PriorityCell::new(Priority::Bulk)).await)
+    }
+
+    /// Returns the permission to buffer a part on the disk instead of waiting for memory, if the link has use for it.
+    pub(crate) fn try_overflow(&self) -> Option<Overflow> {
+        self.0.as_ref().filter(|core| !core.parts.has_waiters())?.uploads.try_overflow()
+    }
+
+    /// Runs an attempt at a completion, for which a store may be silent for minutes. Keeps clients waiting for as long
+    /// as the first attempt, which began at `started`, may take.
+    pub(crate) async fn await_completion<T>(&self, started: Instant, attempt: impl Future<Output = T>) -> T {
+        let Some(core) = &self.0 else { return attempt.await };
+        let limit = RequestCost::Complete.limits(&core.options).silence;
+        let report = async {
+            while started.elapsed() < limit {
+                core.uploads.limit_silence(core.options.attempt_timeout);
+                sleep(COMPLETION_REPORT_INTERVAL).await;
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            outcome = attempt => outcome,
+            never = report => never,
+        }
     }
 
     pub(crate) fn count_written(&self, bytes: usize) {

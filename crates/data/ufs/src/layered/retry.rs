@@ -22,6 +22,8 @@ pub(super) struct Attempts {
     pub started: Instant,
     /// The attempts that timed out and were cancelled.
     pub timeouts: u32,
+    /// The attempts at a part that advanced for a long time, and then lost their connection.
+    pub resets: u32,
     /// The sum of the waits that ended in a timeout.
     pub silence: Duration,
     /// The most bytes that an attempt has sent.
@@ -37,6 +39,7 @@ impl Attempts {
             count: 1,
             started: Instant::now(),
             timeouts: 0,
+            resets: 0,
             silence: Duration::ZERO,
             sent_bytes: 0,
             requested_pause: Duration::ZERO,

@@ -6,7 +6,7 @@ use super::provider::Protocol;
 use super::request::Call;
 use super::{Bucket, ObjectStore, bare_tag, xml};
 use crate::error::{Failure, UfsError, Verb};
-use crate::flow::{Flow, Role, Watch};
+use crate::flow::{Flow, Overflow, Role, Watch};
 use crate::key::Key;
 use crate::layered::RequestCost;
 use crate::store::Condition;
@@ -195,6 +195,17 @@ impl Multipart {
                 return drained;
             }
         }
+    }
+
+    /// Returns the permission to buffer the next part on the disk. A width that a user has chosen stays in memory.
+    pub fn try_overflow(&self) -> Option<Overflow> {
+        if self.chosen_width().is_some() { None } else { self.target.store.policy.try_overflow() }
+    }
+
+    /// Waits until a part has ended and freed its buffer, or until the width may have changed.
+    pub async fn wait_for_buffer(&mut self) -> Result<(), UfsError> {
+        let others = self.in_flight().saturating_sub(1);
+        timeout(WIDTH_CHECK_INTERVAL, self.drain_to(others)).await.unwrap_or(Ok(()))
     }
 
     fn chosen_width(&self) -> Option<usize> {

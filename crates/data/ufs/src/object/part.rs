@@ -4,12 +4,12 @@
 
 use super::checksum::md5_of_stream;
 use super::request::Call;
-use crate::upload::{Reservation, UploadBuffers};
+use crate::flow::Overflow;
+use crate::upload::{Reservation, SpillFile, UploadBuffers};
 use bytes::{Buf, Bytes};
 use futures::stream::{self, BoxStream, StreamExt};
 use http::header::{CONTENT_LENGTH, HeaderName};
 use reqsign_core::hash::base64_encode;
-use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
@@ -49,7 +49,7 @@ impl AsRef<[u8]> for Chunk {
 
 #[derive(Clone)]
 struct Spill {
-    file: Arc<File>,
+    shared: Arc<SpillFile>,
     length: u64,
 }
 
@@ -98,17 +98,31 @@ impl PartBuffer {
         }
     }
 
+    pub fn has_spill_file(&self) -> bool {
+        self.spill.is_some()
+    }
+
+    /// Gives the part a file with space for its remaining `bytes`. Returns false if the disk cannot spare them.
+    pub async fn overflow(&mut self, bytes: u64, permission: Overflow) -> bool {
+        let buffers = self.buffers.clone().expect("only a budget refuses memory");
+        let Ok(Some(allocated)) = spawn_blocking(move || buffers.overflow_file(bytes)).await else { return false };
+        let file = SpillFile::new(allocated.file, Box::new((allocated.reservation, permission)));
+        self.spill = Some(Spill { shared: Arc::new(file), length: 0 });
+        true
+    }
+
     /// Appends the bytes that [`PartBuffer::fill_memory`] left to the spill file.
     pub async fn spill(&mut self, bytes: Bytes) -> io::Result<()> {
         self.record_bytes(&bytes);
         let buffers = self.buffers.clone().expect("only a budget refuses memory");
         let spill = self.spill.clone();
         let append = move || {
-            let Spill { file, length } = match spill {
+            let Spill { shared, length } = match spill {
                 Some(spill) => spill,
-                None => Spill { file: Arc::new(buffers.spill_file()?), length: 0 },
+                None => Spill { shared: Arc::new(SpillFile::new(buffers.spill_file()?, Box::new(()))), length: 0 },
             };
-            file.write_all_at(&bytes, length).map(|()| Spill { file, length: length + to_u64(bytes.len()) })
+            shared.file.write_all_at(&bytes, length)?;
+            io::Result::Ok(Spill { shared, length: length + to_u64(bytes.len()) })
         };
         self.spill = Some(spawn_blocking(append).await??);
         Ok(())
@@ -178,7 +192,7 @@ impl Part {
 impl Spill {
     async fn read(self, offset: u64) -> io::Result<Bytes> {
         let mut data = vec![0; usize::try_from(self.length - offset).unwrap_or(usize::MAX).min(SPILL_READ_BYTES)];
-        spawn_blocking(move || self.file.read_exact_at(&mut data, offset).map(|()| data.into())).await?
+        spawn_blocking(move || self.shared.file.read_exact_at(&mut data, offset).map(|()| data.into())).await?
     }
 }
 

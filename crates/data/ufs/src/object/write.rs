@@ -2,7 +2,7 @@
 
 use super::condition::Mutation;
 use super::multipart::{Multipart, Receipt, Target, is_conflict, is_invalid_part, part_bytes};
-use super::part::{Part, PartBuffer};
+use super::part::{Part, PartBuffer, to_u64};
 use super::provider::{Protocol, may_drop_tags};
 use super::read_back::SentBytes;
 use super::request::Head;
@@ -24,10 +24,11 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use tokio::time::Instant;
 use types::{Fingerprint, Quirk};
 
-/// When the memory budget is exhausted, a writer with this many parts in flight waits for them instead of spilling.
-/// This bounds its disk use.
+/// When the memory budget is exhausted, a writer with this many parts in flight waits for them instead of spilling,
+/// unless the link has use for more. This bounds its disk use.
 const SPILLED_PARTS_MAX: usize = 4;
 /// Up to this length, computing an MD5 takes less time than a HEAD request.
 const MD5_BYTES_MAX: u64 = 1 << 20;
@@ -143,11 +144,25 @@ impl ObjectWriter {
             if bytes.is_empty() {
                 return Ok(());
             }
-            match self.upload.as_mut().filter(|upload| upload.in_flight() >= SPILLED_PARTS_MAX) {
-                Some(upload) => upload.drain_to(upload.in_flight() - 1).await?,
-                None => return self.buffer.spill(bytes).await.map_err(|error| self.spill_error(&error)),
+            if self.may_spill().await? {
+                return self.buffer.spill(bytes).await.map_err(|error| self.spill_error(&error));
             }
         }
+    }
+
+    /// Returns whether the rest of a part that has got no memory goes to the disk. If not, waits briefly for memory.
+    async fn may_spill(&mut self) -> Result<bool, UfsError> {
+        let remaining_bytes = to_u64(self.free_bytes());
+        let Some(upload) = &mut self.upload else { return Ok(true) };
+        if self.buffer.has_spill_file() || upload.in_flight() < SPILLED_PARTS_MAX {
+            return Ok(true);
+        }
+        if let Some(permission) = upload.try_overflow()
+            && self.buffer.overflow(remaining_bytes, permission).await
+        {
+            return Ok(true);
+        }
+        upload.wait_for_buffer().await.map(|()| false)
     }
 
     fn take_part(&mut self) -> Part {
@@ -269,10 +284,11 @@ impl ObjectWriter {
     pub async fn finish_multipart(&mut self) -> Result<ObjectVersion, UfsError> {
         self.finish_parts().await?;
         let upload = self.upload.as_ref().expect("a part was started");
+        let started = Instant::now();
         // The lookup covers stores that ignore the condition of a completion.
         let complete = || async {
             self.check_condition().await?;
-            upload.complete(&self.options.condition).await
+            self.store.policy.await_completion(started, Box::pin(upload.complete(&self.options.condition))).await
         };
         match self.store.policy.publish(Verb::Write, &self.key, RequestCost::Complete, complete).await {
             Ok(tag) => {

@@ -1,7 +1,8 @@
 //! Resources of uploads to under stores: buffer memory, spill files, and records for crash recovery.
 //!
 //! Uploads share a fixed part of the memory budget and spill to the work directory beyond it, so they
-//! never make a reader wait.
+//! never make a reader wait. On a link that carries more parts than fit that memory, further parts overflow to the same
+//! directory.
 //!
 //! Each multipart upload is recorded on the local disk, and the cleanup task aborts those that a crash
 //! has left open.
@@ -12,6 +13,7 @@ mod tests;
 
 use crate::budget::Budget;
 use parking_lot::Mutex;
+use rustix::fs::{FallocateFlags, fallocate, fstatvfs};
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
@@ -19,16 +21,22 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::{Notify, Semaphore};
 use types::MountId;
-use ufs::{Reservation, UploadBuffers, UploadRecorder, WriteOptions};
+use ufs::{Reservation, SpillFile, UploadBuffers, UploadRecorder, WriteOptions};
 
 /// Eighths of the memory budget that uploads may hold. Prefetch and queued reads may hold two each.
 const BUDGET_EIGHTHS: u64 = 3;
+/// Parts that overflow may take this multiple of the budget on the disk. The bound follows the budget, because each of
+/// them also needs a connection and its buffers.
+const OVERFLOW_BUDGETS: u64 = 2;
+/// Parts that overflow leave this much of their disk free, because a journal or a spool may share it.
+const FREE_DISK_BYTES_MIN: u64 = 2 << 30;
 
 /// The resources that all uploads of a worker share.
 pub struct Uploads {
     dir: PathBuf,
     budget: Arc<Budget>,
     share_bytes: Arc<Semaphore>,
+    overflow_bytes: Arc<Semaphore>,
     /// Mounts written since the worker started.
     written: Mutex<BTreeSet<MountId>>,
     new_mount: Notify,
@@ -37,9 +45,15 @@ pub struct Uploads {
 impl Uploads {
     /// Creates the shared state without touching the disk. The directory is created on first use.
     pub fn new(work_dir: &Path, budget: Arc<Budget>) -> Uploads {
-        let share = usize::try_from(budget.total_bytes() / 8 * BUDGET_EIGHTHS).expect("a budget is below a TiB");
-        let (dir, share_bytes) = (work_dir.join("uploads"), Arc::new(Semaphore::new(share)));
-        Uploads { dir, budget, share_bytes, written: Mutex::default(), new_mount: Notify::new() }
+        let semaphore = |bytes| Arc::new(Semaphore::new(usize::try_from(bytes).expect("a budget is at most a TiB")));
+        Uploads {
+            dir: work_dir.join("uploads"),
+            share_bytes: semaphore(budget.total_bytes() / 8 * BUDGET_EIGHTHS),
+            overflow_bytes: semaphore(budget.total_bytes() * OVERFLOW_BUDGETS),
+            budget,
+            written: Mutex::default(),
+            new_mount: Notify::new(),
+        }
     }
 
     /// Returns the options that every upload to `mount` starts from.
@@ -61,5 +75,17 @@ impl UploadBuffers for Uploads {
     fn spill_file(&self) -> io::Result<File> {
         fs::create_dir_all(&self.dir)?;
         tempfile::tempfile_in(&self.dir)
+    }
+
+    fn overflow_file(&self, bytes: u64) -> Option<SpillFile> {
+        let share = Arc::clone(&self.overflow_bytes).try_acquire_many_owned(u32::try_from(bytes).ok()?).ok()?;
+        let file = self.spill_file().ok()?;
+        let space = fstatvfs(&file).ok()?;
+        // A file in a tmpfs would be memory beyond the budget.
+        if rpc::is_in_memory(&file) || space.f_bavail.saturating_mul(space.f_frsize) < bytes + FREE_DISK_BYTES_MIN {
+            return None;
+        }
+        fallocate(&file, FallocateFlags::empty(), 0, bytes).ok()?;
+        Some(SpillFile::new(file, Box::new(share)))
     }
 }
