@@ -4,7 +4,7 @@ use crate::attributes::{Attributes, Tags, to_json};
 use crate::buckets::Location;
 use crate::call::Call;
 use crate::checksum::Digests;
-use crate::error::{sha256_mismatch, to_s3};
+use crate::error::to_s3;
 use crate::object::Receipt;
 use bytes::Bytes;
 use client::files::{Commit, Condition, Draft, Entry, FileError, Reason};
@@ -212,12 +212,8 @@ pub(crate) fn write_error(call: &Call, error: FileError) -> S3Error {
     to_s3(error)
 }
 
-/// Classifies by text, because `s3s` does not export the error types of its body decoders.
 fn body_error(error: StdError) -> S3Error {
-    match error.to_string() {
-        text if text.ends_with("Sha256Mismatch") => sha256_mismatch(),
-        text => s3_error!(IncompleteBody, "the body is truncated or malformed: {text}"),
-    }
+    s3_error!(IncompleteBody, "the body is truncated or malformed: {error}")
 }
 
 pub(crate) fn marker_with_content(target: &Location) -> S3Error {

@@ -1,12 +1,14 @@
-//! Reads and decodes a request body within the idle timeout and the memory budget.
+//! Reads, decodes and verifies a request body within the idle timeout and the memory budget.
 
 use super::chunked::Decoder;
 use crate::call::Trailers;
+use crate::error::sha256_mismatch;
 use crate::exchange::Exchange;
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use parking_lot::Mutex;
+use ring::digest;
 use s3s::{S3Error, S3Result, s3_error};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -28,6 +30,8 @@ struct State {
     exchange: Option<Arc<Exchange>>,
     /// Set until the end of an `aws-chunked` body.
     decoder: Option<(Decoder, Trailers)>,
+    /// Set until the end of a body whose hash is signed.
+    payload: Option<SignedPayload>,
     /// The rest of the last frame, which the decoder has not seen yet.
     undecoded: Bytes,
     idle_timeout: Duration,
@@ -36,12 +40,18 @@ struct State {
     failure: Option<S3Error>,
 }
 
+struct SignedPayload {
+    received: digest::Context,
+    sha256: [u8; 32],
+}
+
 impl RequestBody {
     pub fn new(incoming: Incoming, exchange: Arc<Exchange>, idle_timeout: Duration) -> RequestBody {
         let state = State {
             incoming,
             exchange: Some(exchange),
             decoder: None,
+            payload: None,
             undecoded: Bytes::new(),
             idle_timeout,
             idle: None,
@@ -54,6 +64,11 @@ impl RequestBody {
     /// Treats the body, which must be unread, as `aws-chunked`.
     pub fn decode_with(&self, decoder: Decoder) -> Trailers {
         self.0.lock().decoder.insert((decoder, Trailers::default())).1.clone()
+    }
+
+    /// Makes the body, which must be unread, fail at its end unless it has this hash.
+    pub fn expect_sha256(&self, sha256: [u8; 32]) {
+        self.0.lock().payload = Some(SignedPayload { received: digest::Context::new(&digest::SHA256), sha256 });
     }
 
     /// Returns the reason that reading failed, which `s3s` does not preserve.
@@ -70,6 +85,7 @@ impl RequestBody {
     pub async fn discard(mut self) -> bool {
         self.0.lock().exchange = None;
         self.0.lock().decoder = None;
+        self.0.lock().payload = None;
         let to_end = async {
             while let Some(frame) = self.frame().await {
                 if frame.is_err() {
@@ -84,7 +100,9 @@ impl RequestBody {
 
 impl State {
     fn poll_frame(&mut self, context: &mut Context<'_>) -> Poll<S3Result<Option<Frame<Bytes>>>> {
-        let Some(mut data) = ready!(self.poll_decoded(context))? else { return Poll::Ready(Ok(None)) };
+        let data = ready!(self.poll_decoded(context))?;
+        self.verify_payload(data.as_deref())?;
+        let Some(mut data) = data else { return Poll::Ready(Ok(None)) };
         if let Some(exchange) = &self.exchange {
             if data.len() < SMALL_FRAME_BYTES {
                 data = Bytes::copy_from_slice(&data);
@@ -92,6 +110,21 @@ impl State {
             exchange.buffer(data.clone())?;
         }
         Poll::Ready(Ok(Some(Frame::data(data))))
+    }
+
+    /// Hashes the next frame, which is `None` at the end. The last one is passed on only if the hash is right.
+    fn verify_payload(&mut self, data: Option<&[u8]>) -> S3Result<()> {
+        let Some(payload) = &mut self.payload else { return Ok(()) };
+        payload.received.update(data.unwrap_or_default());
+        if data.is_some() && !self.incoming.is_end_stream() {
+            return Ok(());
+        }
+        // After a mismatch the payload stays, so that the body never ends normally.
+        if payload.received.clone().finish().as_ref() != payload.sha256 {
+            return Err(sha256_mismatch());
+        }
+        self.payload = None;
+        Ok(())
     }
 
     fn poll_decoded(&mut self, context: &mut Context<'_>) -> Poll<S3Result<Option<Bytes>>> {
@@ -136,7 +169,7 @@ impl Body for RequestBody {
 
     fn is_end_stream(&self) -> bool {
         let state = self.0.lock();
-        state.decoder.is_none() && state.incoming.is_end_stream()
+        state.decoder.is_none() && state.payload.is_none() && state.incoming.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {

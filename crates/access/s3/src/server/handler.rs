@@ -169,10 +169,6 @@ impl Handler {
             return Err(failure);
         }
         let response = response.map_err(encoding_failure)?;
-        // `s3s` reports an XML body that fails verification as its own fault.
-        if response.status() == StatusCode::INTERNAL_SERVER_ERROR && !exchange.is_running() && body.has_started() {
-            return Err(error::sha256_mismatch());
-        }
         response.body().bytes().and_then(|xml| error::explain(&xml)).map_or(Ok(response), Err)
     }
 }

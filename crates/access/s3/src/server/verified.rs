@@ -35,7 +35,9 @@ impl S3Route for Verified {
     async fn call(&self, mut request: S3Request<Body>) -> S3Result<S3Response<Body>> {
         let user = self.user(&request).await?;
         Visitor::of(&request.extensions).admit();
-        let trailers = decode_chunks(&mut request)?;
+        let body: RequestBody = request.extensions.remove().expect("the handler attaches the body to every request");
+        verify_payload(&mut request, &body);
+        let trailers = decode_chunks(&mut request, body)?;
         let S3Request { input, method, uri, mut headers, extensions, credentials, .. } = request;
         options::copy_from_query(&method, &uri, &mut headers)?;
         let reduced_uri = options::withhold_parameters(&uri, &headers)?;
@@ -77,9 +79,20 @@ pub(super) fn anonymous_user(shared: &Shared, headers: &HeaderMap) -> S3Result<S
     Ok(user)
 }
 
+/// Replaces the check of a signed payload in `s3s`, whose SHA-256 is slow on a processor without instructions for it.
+fn verify_payload(request: &mut S3Request<Body>, body: &RequestBody) {
+    let mut sha256 = [0; 32];
+    if request.credentials.is_some()
+        && let Some(text) = header(&request.headers, "x-amz-content-sha256")
+        && hex::decode_to_slice(text, &mut sha256).is_ok()
+    {
+        body.expect_sha256(sha256);
+        request.input = Body::http_body(body.clone());
+    }
+}
+
 /// Replaces the decoder of `s3s`, which keeps each chunk in memory. Returns `None` if the body is not `aws-chunked`.
-fn decode_chunks(request: &mut S3Request<Body>) -> S3Result<Option<Trailers>> {
-    let body: RequestBody = request.extensions.remove().expect("the handler attaches the body to every request");
+fn decode_chunks(request: &mut S3Request<Body>, body: RequestBody) -> S3Result<Option<Trailers>> {
     let headers = &mut request.headers;
     let verifier = match header(headers, "x-amz-content-sha256") {
         Some("STREAMING-UNSIGNED-PAYLOAD-TRAILER") => None,
