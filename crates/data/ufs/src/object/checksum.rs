@@ -1,7 +1,7 @@
 //! Verifies downloaded data against the checksums in the store's responses.
 
 use super::multipart::Receipt;
-use super::network::Body;
+use super::network::{Body, Chunks};
 use super::transport::{crc64_of, text};
 use crate::error::Failure;
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use reqsign_core::hash::base64_encode;
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
-use tokio::task::spawn_blocking;
+use tokio::task::{spawn_blocking, yield_now};
 
 /// These S3 headers can indicate that an ETag is not an MD5 checksum, even though it looks like one.
 const ENCRYPTION: HeaderName = HeaderName::from_static("x-amz-server-side-encryption");
@@ -28,6 +28,13 @@ pub(super) enum Checksum {
     Crc64(u64),
     /// An ETag, in hexadecimal, that looks like an MD5 checksum but may be something else.
     Md5(String),
+}
+
+/// A small object that was hashed as it arrived.
+pub(super) struct Received {
+    pub chunks: Chunks,
+    /// The object's CRC-64 in decimal, or its MD5 in hexadecimal.
+    pub digest: String,
 }
 
 /// Learns whether a store's ETags are MD5 checksums.
@@ -135,6 +142,13 @@ enum Hasher {
 }
 
 impl Hasher {
+    fn for_checksum(checksum: &Checksum) -> Hasher {
+        match checksum {
+            Checksum::Crc64(_) => Hasher::Crc64(Box::new(types::crc::digest(crc_fast::CrcAlgorithm::Crc64Xz))),
+            Checksum::Md5(_) => Hasher::Md5(Md5::new()),
+        }
+    }
+
     async fn update(self, bytes: Bytes) -> Hasher {
         match self {
             Hasher::Crc64(mut digest) => {
@@ -161,6 +175,30 @@ impl Hasher {
     }
 }
 
+/// Receives an object of at most `bytes_max`, and computes the same kind of digest as `checksum`.
+///
+/// Each chunk is hashed while the next one travels. Short steps keep that on this thread without stalling the runtime.
+pub(super) async fn receive_hashed(mut body: Body, checksum: &Checksum, bytes_max: u64) -> Result<Received, Failure> {
+    let mut hasher = Hasher::for_checksum(checksum);
+    let mut chunks = Chunks::new();
+    let mut received_bytes = 0;
+    while let Some(chunk) = body.next().await.transpose()? {
+        received_bytes += chunk.len() as u64;
+        if received_bytes > bytes_max {
+            let words = format!("invalid response: it exceeds {bytes_max} bytes; check the endpoint and any proxy");
+            return Err(Failure::Unreachable { words });
+        }
+        for (index, step) in chunk.chunks(INLINE_MD5_BYTES).enumerate() {
+            if index > 0 {
+                yield_now().await;
+            }
+            hasher = hasher.update(chunk.slice_ref(step)).await;
+        }
+        chunks.push(chunk);
+    }
+    Ok(Received { chunks, digest: hasher.finish() })
+}
+
 /// The state of a stream that verifies a whole object.
 struct VerifyingStream {
     bytes: Body,
@@ -173,10 +211,7 @@ struct VerifyingStream {
 
 /// Passes the `bytes` of a whole object through, but delivers the last chunk only if the object matches `checksum`.
 pub(super) fn verify_stream(bytes: Body, checksum: Checksum, etags: Arc<EtagTracker>) -> Body {
-    let hasher = match checksum {
-        Checksum::Crc64(_) => Hasher::Crc64(Box::new(types::crc::digest(crc_fast::CrcAlgorithm::Crc64Xz))),
-        Checksum::Md5(_) => Hasher::Md5(Md5::new()),
-    };
+    let hasher = Hasher::for_checksum(&checksum);
     let state = VerifyingStream { bytes, hasher, checksum, etags, withheld: None };
     stream::try_unfold(Some(state), async |state| match state {
         Some(state) => state.next().await,
@@ -248,6 +283,26 @@ mod tests {
         assert_eq!(read("abe", md5(), &etags).await, ("ab".to_owned(), false));
         assert_eq!(read("abe", md5(), &etags).await, ("abe".to_owned(), true), "two identical reads are accepted");
         assert_eq!(read("abd", md5(), &etags).await, ("ab".to_owned(), false));
+    }
+
+    #[test]
+    fn a_small_object_is_hashed_without_a_blocking_thread_and_is_not_joined() {
+        let started_thread = Arc::new(OnceLock::new());
+        let on_start = started_thread.clone();
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        let runtime = builder.on_thread_start(move || *on_start.get_or_init(|| ())).build().expect("a runtime");
+        let object: Bytes = (0..=250).cycle().take(300_000).collect();
+        let chunks = vec![object.slice(..1), object.slice(1..200_000), object.slice(200_000..)];
+        let receive = |checksum: Checksum, bytes_max| {
+            runtime.block_on(receive_hashed(stream::iter(chunks.clone()).map(Ok).boxed(), &checksum, bytes_max))
+        };
+        let by_md5 = receive(Checksum::Md5(String::new()), 300_000).expect("the object is within the limit");
+        assert_eq!(by_md5.digest, Hasher::Md5(Md5::new_with_prefix(&object)).finish());
+        assert!(by_md5.chunks == chunks);
+        let by_crc = receive(Checksum::Crc64(0), 300_000).expect("the object is within the limit");
+        assert_eq!(by_crc.digest, crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Xz, &object).to_string());
+        assert!(receive(Checksum::Crc64(0), 299_999).is_err());
+        assert!(started_thread.get().is_none());
     }
 
     #[tokio::test]

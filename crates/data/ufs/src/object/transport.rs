@@ -1,10 +1,10 @@
 //! Validates read responses: the range must be the one requested, and a whole object must match its checksum.
 
-use super::checksum::{self, Checksum, EtagTracker, verify_stream};
-use super::network::{Body, Chunks, Transport, body_of, buffer};
+use super::checksum::{Checksum, EtagTracker, Received, receive_hashed, verify_stream};
+use super::network::{Body, Chunks, Transport, buffer};
 use crate::error::Failure;
 use async_trait::async_trait;
-use bytes::Bytes;
+use futures::stream::{self, StreamExt};
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE, RANGE};
 use http::uri::Scheme;
 use http::{HeaderMap, HeaderName, Request, Response, StatusCode};
@@ -37,27 +37,32 @@ impl<T: Transport> ValidatingTransport<T> {
         checksum: Checksum,
         repeat_request: Request<Chunks>,
     ) -> Result<Response<Body>, Failure> {
-        let response = buffer(response).await?;
-        let object = response.body();
+        let (parts, body) = response.into_parts();
+        let object = receive_hashed(body, &checksum, BUFFERED_BYTES_MAX).await?;
         let is_intact = match checksum {
-            Checksum::Crc64(crc) => crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Xz, object) == crc,
-            Checksum::Md5(tag) => self.matches_etag(object, &tag, repeat_request).await?,
+            Checksum::Crc64(crc) => crc.to_string() == object.digest,
+            Checksum::Md5(tag) => self.matches_etag(&object, &tag, repeat_request).await?,
         };
         if !is_intact {
             let message = "the object does not match its checksum: it was corrupted in transit";
             return Err(Failure::Unreachable { words: message.to_owned() });
         }
-        Ok(response.map(body_of))
+        Ok(Response::from_parts(parts, stream::iter(object.chunks).map(Ok).boxed()))
     }
 
     /// Returns whether `object` is the content that `tag` identifies. If the MD5 differs, fetches the object again. An
     /// ETag that is not an MD5 yields the same bytes twice, whereas corruption in transit does not.
-    async fn matches_etag(&self, object: &Bytes, tag: &str, repeat_request: Request<Chunks>) -> Result<bool, Failure> {
-        if self.etags.check_md5(tag, &checksum::md5(object.clone()).await) {
+    async fn matches_etag(
+        &self,
+        object: &Received,
+        tag: &str,
+        repeat_request: Request<Chunks>,
+    ) -> Result<bool, Failure> {
+        if self.etags.check_md5(tag, &object.digest) {
             return Ok(true);
         }
         let second = buffer(self.inner.fetch(repeat_request).await?).await?;
-        let is_same = second.status().is_success() && second.body() == object;
+        let is_same = second.status().is_success() && *second.body() == object.chunks.concat();
         if is_same {
             self.etags.record_non_md5_tag(tag);
         }
@@ -144,6 +149,8 @@ pub(super) fn text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::object::network::body_of;
+    use bytes::Bytes;
     use http::header::ETAG;
     use parking_lot::Mutex;
 
