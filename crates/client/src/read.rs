@@ -39,10 +39,14 @@ use plan::BlockRange;
 use proto::shared::dataserver::OpenUfsBlockOptions;
 use sequential::Cursor;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use types::{ErrorKind, PersistenceState, Reason};
 
 /// The number of concurrent under-store reads that a gRPC request allows a worker for one block.
 const STORE_CONCURRENCY: i32 = 8;
+/// The first read of an uncached file up to this size asks for no lease. The master learns of new blocks late, and a
+/// larger file that has just been cached would lose more by that than the request costs.
+const SMALL_MISS_BYTES_MAX: u64 = 1 << 20;
 
 /// One generation of a file, opened on behalf of a [`Reader`].
 struct Generation {
@@ -57,6 +61,8 @@ struct Generation {
     integrity: Integrity,
     /// The leases of recent positioned reads, least recently used first.
     leases: Mutex<Vec<Arc<FdLease>>>,
+    /// Whether the next read is the first one of a small file that no worker was known to cache.
+    expects_miss: AtomicBool,
 }
 
 impl FileSystem {
@@ -78,7 +84,11 @@ impl FileSystem {
             let what = format!("its blocks cover {covered} of {} bytes", status.length);
             return Err(Error::Message { verb: "read", subject: path(), what });
         }
+        let is_uncached = status.persistence == PersistenceState::Persisted
+            && status.cached_percent == 0
+            && status.blocks.iter().all(|block| block.locations.is_empty());
         Ok(Generation {
+            expects_miss: AtomicBool::new(is_uncached && status.length <= SMALL_MISS_BYTES_MAX),
             fs: self.clone(),
             status: Arc::new(status),
             caller_reads_ahead: false,
@@ -129,13 +139,14 @@ impl Generation {
         // A worker prefetches past the end of a stream's request, but not past that of a positioned read.
         let is_stream = is_sequential && !self.ends_early();
         let is_part_of_scan = self.caller_reads_ahead && part.length > BATCHED_BYTES_MAX;
+        let expects_miss = self.expects_miss.swap(false, Ordering::Relaxed);
         ReadSpec {
             block: part.block,
             offset: part.offset,
             length: part.length,
             chunk_bytes: config.read_chunk_bytes,
             bypasses_cache: !self.status.ufs_path.is_empty() && !self.populates_cache(),
-            may_lease: self.may_lease(part.index),
+            may_lease: self.may_lease(part.index) && !expects_miss,
             grant: self.fs.shared.grants.take(self.status.file),
             prefetch_window: (is_stream || is_part_of_scan).then_some(config.prefetch_window),
         }

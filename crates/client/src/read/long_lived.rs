@@ -11,14 +11,15 @@ impl FileSystem {
     ///
     /// Cost: reads the whole copy, unless it is the one that `known` identifies.
     pub async fn local_copy(&self, status: FileStatus, known: Option<VerifiedCopy>) -> Option<LocalCopy> {
-        let file = self.open_generation(status).ok()?;
+        let mut file = self.open_generation(status).ok()?;
+        *file.expects_miss.get_mut() = false;
         let [block] = &file.status.blocks[..] else { return None };
         if !file.may_lease(0) {
             return None;
         }
         // A read leases the block if it can.
         file.fetch(first_byte(&file.status, 0)).await.ok()?;
-        let lease = file.leases.lock().pop()?;
+        let lease = file.leases.lock().pop().filter(|lease| lease.is_whole())?;
         let copy = LocalCopy::new(lease, block.block, block.length, known).await;
         copy.inspect_err(|error| tracing::warn!(path = %file.status.path, %error, "cannot verify the local copy")).ok()
     }

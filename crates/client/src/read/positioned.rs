@@ -8,7 +8,7 @@ use super::throughput::{TRIAL_BYTES, Throughput};
 use crate::transport::{BATCHED_BYTES_MAX, FdLease};
 use crate::units::{length_of, to_usize};
 use crate::{Error, Result};
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use std::ops::Range;
@@ -25,21 +25,21 @@ const LEASES_MAX: usize = 32;
 impl Generation {
     /// See [`crate::Reader::read_at`].
     pub(super) async fn read_at(&self, offset: u64, length: u64) -> Result<Bytes> {
+        let mut chunks = self.read_chunks_at(offset, length).await?;
+        Ok(if chunks.len() == 1 { chunks.swap_remove(0) } else { chunks.concat().into() })
+    }
+
+    /// Like [`Generation::read_at`], but returns the chunks as they arrived.
+    pub(super) async fn read_chunks_at(&self, offset: u64, length: u64) -> Result<Vec<Bytes>> {
         self.check_offset(offset)?;
         self.integrity.check(&self.status)?;
         let end = offset.saturating_add(length).min(self.status.length);
         self.fs.shared.hints.files.record_read(end - offset);
         let parts: Vec<BlockRange> = plan::block_ranges(&self.status.blocks, offset, end).collect();
-        let mut chunks: Vec<Bytes> = match parts[..] {
-            [part] => self.fetch(part).await?,
-            _ => stream::iter(parts).map(|part| self.fetch(part)).buffered(PARALLEL_FETCHES).try_concat().await?,
-        };
-        if chunks.len() == 1 {
-            return Ok(chunks.swap_remove(0));
+        match parts[..] {
+            [part] => self.fetch(part).await,
+            _ => stream::iter(parts).map(|part| self.fetch(part)).buffered(PARALLEL_FETCHES).try_concat().await,
         }
-        let mut whole = BytesMut::with_capacity(to_usize(end - offset));
-        chunks.iter().for_each(|chunk| whole.extend_from_slice(chunk));
-        Ok(whole.freeze())
     }
 
     /// See [`crate::Reader::read_ranges`].
@@ -119,7 +119,7 @@ impl Generation {
         if leases.last().is_some_and(|last| Arc::ptr_eq(last, lease)) {
             return;
         }
-        leases.retain(|other| !Arc::ptr_eq(other, lease));
+        leases.retain(|other| other.block() != lease.block());
         if leases.len() >= LEASES_MAX {
             leases.remove(0);
         }

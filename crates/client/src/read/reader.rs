@@ -4,6 +4,7 @@
 use super::copies::Copies;
 use super::selector::is_store_corruption;
 use super::{Generation, Integrity};
+use crate::transport::FdLease;
 use crate::{Error, FileStatus, FileSystem, Result};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -135,6 +136,29 @@ impl Reader {
                 return Ok(data);
             }
         }
+    }
+
+    /// Reads one range for a server that opens the file for each request, and closes the reader.
+    ///
+    /// Unlike [`Reader::read_at`], it returns the chunks without joining them. Unless the range is the whole file, its
+    /// leases last a moment longer, for the requests of other ranges.
+    #[doc(hidden)]
+    pub fn into_chunks_at(self, offset: u64, length: u64) -> BoxFuture<'static, Result<Vec<Bytes>>> {
+        Box::pin(async move {
+            let retry = self.current().fs.read_retry();
+            let chunks = loop {
+                let is_settled = self.replacement.get().is_some();
+                let outcome = retry.run(|| self.current().read_chunks_at(offset, length)).await;
+                if let Some(chunks) = self.settle(is_settled, outcome).await? {
+                    break chunks;
+                }
+            };
+            let file = self.current();
+            if length < file.status.length {
+                file.leases.lock().drain(..).for_each(FdLease::linger);
+            }
+            Ok(chunks)
+        })
     }
 
     /// Reads many ranges, each as [`Reader::read_at`] does, and returns them in the order given. They may overlap

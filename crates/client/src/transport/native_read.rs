@@ -8,6 +8,7 @@ use bytes::{Bytes, BytesMut};
 use futures::stream::{self, StreamExt};
 use proto::internal::ReadBlock;
 use rpc::BlockConnection;
+use std::io;
 use std::sync::Arc;
 use tonic::Status;
 use types::{BlockId, ErrorKind};
@@ -26,8 +27,7 @@ const CORRUPT_RETRIES_MAX: u32 = 3;
 /// A read of one block range. It sends no request until the first call of [`NativeRead::next`].
 pub(super) struct NativeRead {
     pooled: PooledConnection,
-    block: BlockId,
-    may_lease: bool,
+    spec: ReadSpec,
     is_started: bool,
     /// Replaces the connection for as long as short-circuit reads succeed.
     short_circuit: Option<ShortCircuitRead>,
@@ -39,15 +39,7 @@ pub(super) struct NativeRead {
 impl NativeRead {
     pub(super) fn new(pooled: PooledConnection, spec: &ReadSpec) -> NativeRead {
         let remaining = request(spec, pooled.zone());
-        NativeRead {
-            pooled,
-            block: spec.block,
-            may_lease: spec.may_lease,
-            is_started: false,
-            short_circuit: None,
-            remaining,
-            corrupt_retries: 0,
-        }
+        NativeRead { pooled, spec: spec.clone(), is_started: false, short_circuit: None, remaining, corrupt_retries: 0 }
     }
 
     pub(super) fn lease(&self) -> Option<&Arc<FdLease>> {
@@ -75,7 +67,7 @@ impl NativeRead {
                 Err(error) => {
                     tracing::debug!(block = self.remaining.block, %error, "short-circuit read failed; reading through the worker, which repairs the block");
                     self.short_circuit = None;
-                    self.remaining.checked = true;
+                    self.remaining.checked |= error.kind() != io::ErrorKind::NotConnected;
                     self.send_request().await?;
                 }
             }
@@ -97,8 +89,11 @@ impl NativeRead {
 
     /// Leases the block if possible, and requests the remaining bytes from the worker otherwise.
     async fn start(&mut self) -> Result<(), Status> {
-        let lease = if self.may_lease { self.pooled.lease_blocks(&[self.block]).await.pop().flatten() } else { None };
-        self.short_circuit = lease.map(ShortCircuitRead::new);
+        self.short_circuit = None;
+        if self.spec.may_lease {
+            let lease = self.pooled.lease_blocks(&[&self.spec]).await.pop().flatten();
+            self.short_circuit = lease.map(|lease| ShortCircuitRead::new(lease, self.remaining.positioned));
+        }
         if self.short_circuit.is_none() { self.send_request().await } else { Ok(()) }
     }
 
@@ -148,13 +143,15 @@ impl PooledConnection {
     /// Calls `deliver` with the index in `specs` and the data of each part as it arrives. Parts that fail are skipped,
     /// and the caller must read them individually.
     pub(crate) async fn read_batch(mut self, specs: &[ReadSpec], mut deliver: impl FnMut(usize, BatchedPart)) {
-        let blocks: Vec<BlockId> = specs.iter().filter(|spec| spec.may_lease).map(|spec| spec.block).collect();
-        let mut granted = self.lease_blocks(&blocks).await.into_iter();
+        let leasable: Vec<&ReadSpec> = specs.iter().filter(|spec| spec.may_lease).collect();
+        let mut granted = self.lease_blocks(&leasable).await.into_iter();
         let leases: Vec<_> =
             specs.iter().map(|spec| if spec.may_lease { granted.next().flatten() } else { None }).collect();
         let read_locally = |(index, lease): (usize, Option<Arc<FdLease>>)| async move {
             let Some(lease) = lease else { return (index, None) };
-            let data = ShortCircuitRead::new(lease.clone()).read(specs[index].offset, specs[index].length).await;
+            let spec = &specs[index];
+            let mut local = ShortCircuitRead::new(lease.clone(), spec.prefetch_window.is_none());
+            let data = local.read(spec.offset, spec.length).await;
             (index, Some((lease, data)))
         };
         let mut local_reads =

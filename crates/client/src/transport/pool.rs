@@ -3,6 +3,7 @@
 //! The pool also remembers how each worker can be reached: over TCP, over a UNIX socket and with short-circuit reads
 //! if it is on this host, or only over gRPC.
 
+use super::ReadSpec;
 use super::short_circuit::{FdLease, FdLeases};
 use crate::cluster::link;
 use crate::cluster::tickets::probe_login;
@@ -14,7 +15,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 use tonic::Status;
-use types::BlockId;
 
 /// Maximum number of idle connections to all workers together. The least recently used one is closed first.
 const IDLE_MAX: usize = 256;
@@ -248,11 +248,11 @@ impl PooledConnection {
         self.pool.state.lock().leases.get(&self.address).map(|(_, leases)| leases.clone())
     }
 
-    /// Returns a lease for each of `blocks` that allows a short-circuit read.
-    pub(super) async fn lease_blocks(&self, blocks: &[BlockId]) -> Vec<Option<Arc<FdLease>>> {
+    /// Returns a lease for each of `reads` that can be a short-circuit read.
+    pub(super) async fn lease_blocks(&self, reads: &[&ReadSpec]) -> Vec<Option<Arc<FdLease>>> {
         match self.leases() {
-            Some(leases) => leases.acquire(blocks).await,
-            None => vec![None; blocks.len()],
+            Some(leases) => leases.acquire(reads).await,
+            None => vec![None; reads.len()],
         }
     }
 }

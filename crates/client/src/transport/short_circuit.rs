@@ -1,33 +1,35 @@
-//! Short-circuit reads from file descriptors leased by a worker on this host.
+//! The leases of file descriptors from a worker on this host. `read` uses them for short-circuit reads.
 //!
-//! Data is verified against its stored checksums. A lease is released when its last reader is dropped.
+//! A lease is released when its last reader is dropped. The lease of a partly cached block has a bitmap of its readable
+//! pieces. It is short-lived, because the block may grow.
 
 pub(super) mod local_copy;
+mod read;
 
-use crate::units::{length_of, to_usize};
-use bytes::{Bytes, BytesMut};
+pub(super) use read::ShortCircuitRead;
+
+use super::ReadSpec;
 use parking_lot::Mutex;
-use proto::internal::HeldLease;
+use proto::internal::{HeldLease, LeasedRange};
 use rpc::{LeaseClient, LeaseUse, LeasedFile, Login, MAX_LEASES_PER_REQUEST, ReceivedBytes};
 use std::collections::HashMap;
-use std::fs::File;
-use std::io;
-use std::os::fd::AsRawFd;
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use tokio::sync::oneshot;
-use tokio::task::{consume_budget, yield_now};
+use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 use types::BlockId;
 
-/// Long reads are split at piece boundaries, so that no piece is verified twice.
-const PIECE_BYTES: u64 = rpc::wire::PIECE_BYTES as u64;
-/// Maximum size of one read. Half as much stays in the CPU cache for the checksum, but the second system call costs
-/// more than that saves.
-const READ_BYTES_MAX: u64 = 1 << 20;
-/// How long a refusal is remembered. The worker may have cached the whole block by then.
-const REFUSAL_LIFETIME: Duration = Duration::from_secs(1);
+/// How long a refusal or a bitmap is used. The worker may have cached more of the block by then.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+/// How long [`FdLease::linger`] keeps a lease, and how many leases it keeps at once. Each one holds a descriptor.
+const LINGER_TIME: Duration = Duration::from_millis(250);
+const LINGERING_MAX: usize = 64;
+/// Reads of partly cached blocks are reported with every other message, or once there are this many.
+const RANGES_PER_REPORT: usize = 256;
+/// Maximum unreported reads, which fit one message. Further ones count only in the totals of their leases.
+const UNREPORTED_RANGES_MAX: usize = 2048;
 /// At this size, the table drops its refusals and released leases.
 const ENTRIES_MAX: usize = 10_000;
 /// Age at which a lease is released even if it is in use, because the worker revokes it after five minutes. A block
@@ -49,6 +51,8 @@ pub(super) struct FdLeases {
 #[derive(Default)]
 struct LeaseTable {
     entries: HashMap<BlockId, LeaseEntry>,
+    /// The leases of partly cached blocks. A reader may still hold one whose entry has been replaced.
+    partial: Vec<Weak<FdLease>>,
     /// The blocks that readers wait for and that have not been requested yet.
     queued: Vec<BlockId>,
     /// Whether [`send_requests`] is running.
@@ -60,7 +64,7 @@ struct LeaseTable {
 enum LeaseEntry {
     /// The lease lasts while a reader holds it.
     Leased(Weak<FdLease>),
-    /// The worker refused a lease at this time.
+    /// The worker refused a lease at this time, or a reader needed a piece that its lease lacked.
     Refused(Instant),
     /// These readers wait for the worker's response.
     Requested(Vec<oneshot::Sender<Option<Arc<FdLease>>>>),
@@ -77,6 +81,9 @@ struct LeaseConnection {
     client: tokio::sync::Mutex<LeaseClient>,
     /// The ids and usage of released leases that have not been reported to the worker yet.
     released: Mutex<Vec<(u64, LeaseUse)>>,
+    /// The reads of partly cached blocks that have not been reported yet, oldest first.
+    ranges: Mutex<Vec<LeasedRange>>,
+    linger_slots: Arc<Semaphore>,
 }
 
 /// A lease on the descriptor and checksums of one block file.
@@ -84,6 +91,8 @@ pub(crate) struct FdLease {
     connection: Arc<LeaseConnection>,
     block: BlockId,
     acquired: Instant,
+    is_whole: bool,
+    has_lingered: AtomicBool,
     /// `None` once the lease is released.
     leased: Mutex<Option<Arc<LeasedFile>>>,
     /// The usage that is reported to the worker with the release.
@@ -102,6 +111,8 @@ impl FdLease {
             connection,
             block,
             acquired,
+            is_whole: leased.is_whole(),
+            has_lingered: AtomicBool::new(false),
             reported_bytes: AtomicU64::new(0),
             unread_bytes: leased.unread_bytes,
             leased: Mutex::new(Some(Arc::new(leased))),
@@ -110,9 +121,50 @@ impl FdLease {
         })
     }
 
-    /// Returns whether this lease still covers `block`, and all of its reads so far came from memory.
+    pub(crate) fn block(&self) -> BlockId {
+        self.block
+    }
+
+    pub(crate) fn is_whole(&self) -> bool {
+        self.is_whole
+    }
+
+    /// Returns whether this lease still covers all of `block`, and all of its reads so far came from memory.
     pub(crate) fn reads_from_memory(&self, block: BlockId) -> bool {
-        self.block == block && !self.has_needed_disk.load(Relaxed) && self.leased.lock().is_some()
+        self.block == block && self.is_whole && !self.has_needed_disk.load(Relaxed) && self.leased.lock().is_some()
+    }
+
+    /// Keeps the lease for a moment, so that the next readers of the block need no request. Only the first call has an
+    /// effect, which keeps a busy block from staying leased for ever.
+    pub(crate) fn linger(self: Arc<Self>) {
+        if !self.has_lingered.swap(true, Relaxed)
+            && let Ok(slot) = self.connection.linger_slots.clone().try_acquire_owned()
+        {
+            tokio::spawn(async move {
+                sleep(LINGER_TIME).await;
+                drop(self);
+                drop(slot);
+            });
+        }
+    }
+
+    fn covers(&self, spec: &ReadSpec) -> bool {
+        let range = spec.offset..spec.offset.saturating_add(spec.length);
+        self.is_whole || self.leased.lock().as_ref().is_some_and(|leased| leased.covers(&range))
+    }
+
+    fn has_expired(&self, now: Instant) -> bool {
+        now.duration_since(self.acquired) >= if self.is_whole { LEASE_LIFETIME } else { REFRESH_INTERVAL }
+    }
+
+    /// Queues the report of a finished read, if the block is partly cached.
+    fn record_range(&self, range: Range<u64>, positioned: bool) {
+        if !self.is_whole
+            && let Some(leased) = self.leased()
+        {
+            let length = range.end - range.start;
+            self.connection.record_range(LeasedRange { lease: leased.loan, offset: range.start, length, positioned });
+        }
     }
 
     /// Counts bytes that a caller received, and the reads that began with them.
@@ -144,15 +196,17 @@ impl FdLease {
 }
 
 impl LeaseConnection {
-    /// Requests leases on `blocks`. Returns `None` if the request fails or times out.
+    /// Sends the queued reports and requests leases on `blocks`. Returns `None` if the request fails or times out.
     async fn request(&self, blocks: &[BlockId]) -> Option<Vec<Option<LeasedFile>>> {
         let call = async {
             let mut client = self.client.lock().await;
             if !client.is_idle() {
                 return None;
             }
-            let leased = client.acquire(blocks.iter().map(|block| block.to_wire().cast_unsigned()).collect()).await;
-            self.send_releases(&mut client);
+            self.send_reports(&mut client);
+            let blocks = blocks.iter().map(|block| block.to_wire().cast_unsigned()).collect();
+            let leased = client.acquire_partial(blocks).await;
+            self.send_reports(&mut client);
             leased
                 .inspect_err(|status| tracing::debug!(why = status.message(), "short-circuit lease request failed"))
                 .ok()
@@ -162,9 +216,25 @@ impl LeaseConnection {
 
     fn release(&self, id: u64, usage: LeaseUse) {
         self.released.lock().push((id, usage));
-        // If a request holds the lock, it reports the release when it completes.
+        self.try_send_reports();
+    }
+
+    fn record_range(&self, range: LeasedRange) {
+        let mut ranges = self.ranges.lock();
+        if ranges.len() < UNREPORTED_RANGES_MAX {
+            ranges.push(range);
+        }
+        let is_due = ranges.len() >= RANGES_PER_REPORT;
+        drop(ranges);
+        if is_due {
+            self.try_send_reports();
+        }
+    }
+
+    fn try_send_reports(&self) {
+        // If a request holds the lock, it sends the reports when it completes.
         if let Ok(mut client) = self.client.try_lock() {
-            self.send_releases(&mut client);
+            self.send_reports(&mut client);
         }
     }
 
@@ -176,11 +246,17 @@ impl LeaseConnection {
             // After a failure, the next report or the release includes these reads.
             client.report_usage(held);
         }
-        self.send_releases(&mut client);
+        self.send_reports(&mut client);
     }
 
-    fn send_releases(&self, client: &mut LeaseClient) {
+    fn send_reports(&self, client: &mut LeaseClient) {
+        // The worker ignores the ranges of a released lease, so no release may be queued between the two steps.
         let mut released = self.released.lock();
+        let mut ranges = self.ranges.lock();
+        if !ranges.is_empty() && client.report_ranges(&ranges) {
+            ranges.clear();
+        }
+        drop(ranges);
         if !released.is_empty() && client.release_with_usage(&released) {
             released.clear();
         }
@@ -198,7 +274,12 @@ impl FdLeases {
     pub(super) async fn open(address: &str, login: &Login) -> Option<FdLeases> {
         let client = LeaseClient::open(address, login, Instant::now() + REQUEST_TIMEOUT).await;
         let client = client.inspect_err(|error| tracing::debug!(%error, "short-circuit reads are unavailable")).ok()?;
-        let connection = LeaseConnection { client: tokio::sync::Mutex::new(client), released: Mutex::default() };
+        let connection = LeaseConnection {
+            client: tokio::sync::Mutex::new(client),
+            released: Mutex::default(),
+            ranges: Mutex::default(),
+            linger_slots: Arc::new(Semaphore::new(LINGERING_MAX)),
+        };
         Some(FdLeases { connection: Arc::new(connection), table: Arc::default() })
     }
 
@@ -215,16 +296,32 @@ impl FdLeases {
         pending
     }
 
-    /// Like [`FdLeases::request`], but waits for the outcomes.
-    pub(super) async fn acquire(&self, blocks: &[BlockId]) -> Vec<Option<Arc<FdLease>>> {
-        let mut leases = Vec::with_capacity(blocks.len());
-        for pending in self.request(blocks) {
-            leases.push(match pending {
+    /// Returns a lease for each of `reads` that one covers completely. The others must go to the worker.
+    pub(super) async fn acquire(&self, reads: &[&ReadSpec]) -> Vec<Option<Arc<FdLease>>> {
+        let blocks: Vec<BlockId> = reads.iter().map(|read| read.block).collect();
+        let mut leases = Vec::with_capacity(reads.len());
+        for (pending, read) in self.request(&blocks).into_iter().zip(reads) {
+            let mut lease = match pending {
                 PendingLease::Ready(lease) => lease,
                 PendingLease::Waiting(receiver) => receiver.await.ok().flatten(),
-            });
+            };
+            if let Some(lacking) = lease.take_if(|lease| !lease.covers(read)) {
+                self.record_miss(lacking).await;
+            }
+            leases.push(lease);
         }
         leases
+    }
+
+    /// Sends the next reads of the lease's block to the worker too, because they drive its prefetch. It also needs the
+    /// earlier reads to size its first fetch, so this waits until it has their report.
+    async fn record_miss(&self, lease: Arc<FdLease>) {
+        let is_first_miss = self.table.lock().refuse(&lease);
+        if is_first_miss && lease.usage.lock().reads > 0 {
+            let connection = self.connection.clone();
+            // A cancelled request would leave the connection unusable, so it gets a task of its own.
+            tokio::spawn(async move { connection.request(&[]).await }).await.ok();
+        }
     }
 
     /// Returns whether the connection has failed, so that no more leases can be acquired.
@@ -237,11 +334,13 @@ impl LeaseTable {
     fn look_up(&mut self, block: BlockId) -> PendingLease {
         match self.entries.get(&block) {
             Some(LeaseEntry::Leased(lease)) => {
-                if let Some(lease) = lease.upgrade() {
+                if let Some(lease) =
+                    lease.upgrade().filter(|lease| lease.is_whole || !lease.has_expired(Instant::now()))
+                {
                     return PendingLease::Ready(Some(lease));
                 }
             }
-            Some(LeaseEntry::Refused(since)) if since.elapsed() < REFUSAL_LIFETIME => return PendingLease::Ready(None),
+            Some(LeaseEntry::Refused(since)) if since.elapsed() < REFRESH_INTERVAL => return PendingLease::Ready(None),
             Some(LeaseEntry::Requested(_) | LeaseEntry::Refused(_)) | None => {}
         }
         let (sender, receiver) = oneshot::channel();
@@ -252,6 +351,16 @@ impl LeaseTable {
             self.queued.push(block);
         }
         PendingLease::Waiting(receiver)
+    }
+
+    /// Replaces the entry of `lease` with a refusal. Returns false if it has been replaced already.
+    fn refuse(&mut self, lease: &Arc<FdLease>) -> bool {
+        let entry = self.entries.get(&lease.block);
+        let is_current = matches!(entry, Some(LeaseEntry::Leased(current)) if current.as_ptr() == Arc::as_ptr(lease));
+        if is_current {
+            self.entries.insert(lease.block, LeaseEntry::Refused(Instant::now()));
+        }
+        is_current
     }
 
     /// Records the response to a request for `blocks` and wakes the waiters. `None` means that the request failed.
@@ -275,6 +384,7 @@ impl LeaseTable {
         };
         for (block, leased) in blocks.iter().zip(files) {
             let lease = leased.map(|leased| FdLease::new(connection.clone(), *block, Instant::now(), leased));
+            self.partial.extend(lease.iter().filter(|lease| !lease.is_whole).map(Arc::downgrade));
             let entry = match &lease {
                 Some(lease) => LeaseEntry::Leased(Arc::downgrade(lease)),
                 None => LeaseEntry::Refused(Instant::now()),
@@ -289,21 +399,26 @@ impl LeaseTable {
     /// Releases the leases that have expired at `now`, and reports the reads of the others. Returns whether any remain.
     fn release_expired(&mut self, now: Instant) -> bool {
         let mut active = Vec::new();
-        self.entries.retain(|_, entry| {
-            let LeaseEntry::Leased(lease) = entry else { return true };
+        let mut remains = |lease: &Weak<FdLease>| {
             let Some(lease) = lease.upgrade() else { return false };
-            let is_expired = now.duration_since(lease.acquired) >= LEASE_LIFETIME;
+            let is_expired = lease.has_expired(now);
             if is_expired {
                 lease.release();
-            } else {
+            } else if lease.is_whole {
+                // The reads of a partly cached block are reported by their ranges.
                 active.push(lease);
             }
             !is_expired
+        };
+        self.partial.retain(&mut remains);
+        self.entries.retain(|_, entry| match entry {
+            LeaseEntry::Leased(lease) => remains(lease),
+            LeaseEntry::Refused(_) | LeaseEntry::Requested(_) => true,
         });
         if let Some(lease) = active.first() {
             lease.connection.report_usage(&active);
         }
-        !active.is_empty()
+        !active.is_empty() || !self.partial.is_empty()
     }
 }
 
@@ -344,160 +459,5 @@ async fn send_requests(connection: Arc<LeaseConnection>, table: Arc<Mutex<LeaseT
     }
 }
 
-/// Reads one leased block.
-pub(super) struct ShortCircuitRead {
-    lease: Arc<FdLease>,
-    /// The buffer of the last read. It is reused if the caller has dropped that data.
-    spare_buffer: Bytes,
-    has_read: bool,
-}
-
-impl ShortCircuitRead {
-    pub(super) fn new(lease: Arc<FdLease>) -> ShortCircuitRead {
-        ShortCircuitRead { lease, spare_buffer: Bytes::new(), has_read: false }
-    }
-
-    pub(super) fn lease(&self) -> &Arc<FdLease> {
-        &self.lease
-    }
-
-    /// Returns whether the lease has expired, so that the caller must acquire a new one.
-    pub(super) fn is_expired(&self) -> bool {
-        self.lease.leased.lock().is_none()
-    }
-
-    /// Reads up to `bytes_max` bytes at `offset`, and at most [`READ_BYTES_MAX`]. The range is widened to checksum
-    /// boundaries for verification. A read that must wait for the disk runs on a blocking thread.
-    ///
-    /// Errors: I/O errors, `InvalidData` for a checksum mismatch, and `NotConnected` if the lease has expired.
-    pub(super) async fn read(&mut self, offset: u64, bytes_max: u64) -> io::Result<Bytes> {
-        let data = self.read_uncounted(offset, bytes_max).await?;
-        self.lease.record_use(length_of(&data), u64::from(!self.has_read));
-        self.has_read = true;
-        Ok(data)
-    }
-
-    async fn read_uncounted(&mut self, offset: u64, bytes_max: u64) -> io::Result<Bytes> {
-        let leased = self.lease.leased().ok_or(io::ErrorKind::NotConnected)?;
-        let read_limit = offset / PIECE_BYTES * PIECE_BYTES + READ_BYTES_MAX;
-        let end = offset.saturating_add(bytes_max).min(leased.sums.bytes()).min(read_limit);
-        if offset >= end {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-        let expected = leased.sums.covering(&(offset..end));
-        let start = expected.range.start;
-        let bytes = to_usize(expected.range.end - start);
-        let mut buffer = std::mem::take(&mut self.spare_buffer).try_into_mut().unwrap_or_default();
-        buffer.clear();
-        let flags = if leased.is_in_memory { 0 } else { libc::RWF_NOWAIT };
-        // An error recurs in the blocking read below, which reports it.
-        let _ = read_into(&leased.file, &mut buffer, bytes, start, flags);
-        if buffer.len() < bytes {
-            self.lease.has_needed_disk.store(true, Relaxed);
-            let leased = leased.clone();
-            let read_rest = move || {
-                if bytes >= to_usize(READ_BYTES_MAX / 2) {
-                    advise_sequential(&leased.file);
-                }
-                while buffer.len() < bytes {
-                    if read_into(&leased.file, &mut buffer, bytes, start, 0)? == 0 {
-                        return Err(io::ErrorKind::UnexpectedEof.into());
-                    }
-                }
-                io::Result::Ok(buffer)
-            };
-            buffer = tokio::task::spawn_blocking(read_rest).await.map_err(io::Error::other)??;
-        }
-        expected.verify(&buffer).map_err(|_| io::ErrorKind::InvalidData)?;
-        let whole = buffer.freeze();
-        let data = whole.slice(to_usize(offset - start)..to_usize(end - start));
-        // Only large buffers are reused, because a small result would pin all of a large one. Both branches can yield,
-        // so that a reader that never waits does not monopolise its thread.
-        if bytes > to_usize(READ_BYTES_MAX / 4) {
-            self.spare_buffer = whole;
-            yield_now().await;
-        } else {
-            consume_budget().await;
-        }
-        Ok(data)
-    }
-}
-
-/// Doubles the kernel's read-ahead for a scan of a file that is not in the page cache.
-fn advise_sequential(file: &File) {
-    // SAFETY: the call takes no pointer, and the descriptor is open.
-    unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_SEQUENTIAL) };
-}
-
-/// Continues to fill `buffer` with the `bytes` bytes of the file at `start`. Returns the number of bytes appended.
-fn read_into(file: &File, buffer: &mut BytesMut, bytes: usize, start: u64, flags: i32) -> io::Result<usize> {
-    let filled = buffer.len();
-    rpc::reserve_for_read(buffer, bytes - filled);
-    let spare = &mut buffer.spare_capacity_mut()[..bytes - filled];
-    let vector = libc::iovec { iov_base: spare.as_mut_ptr().cast(), iov_len: spare.len() };
-    let offset = libc::off_t::try_from(start).map_err(io::Error::other)?
-        + libc::off_t::try_from(filled).map_err(io::Error::other)?;
-    // SAFETY: `vector` points to spare capacity of `buffer`, which outlives the call and is not read before it.
-    let read = unsafe { libc::preadv2(file.as_raw_fd(), &raw const vector, 1, offset, flags) };
-    let Ok(read) = usize::try_from(read) else { return Err(io::Error::last_os_error()) };
-    // SAFETY: the kernel has initialised `read` more bytes.
-    unsafe { buffer.set_len(filled + read) };
-    Ok(read)
-}
-
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use rpc::{
-        AuthType, Channels, Groups, Identify, Identity, IdentityRules, Impersonation, LeaseSocket, NativeService,
-        Routes, Server, ServerConfig, SystemClock,
-    };
-    use std::path::Path;
-    use testkit::eventually_async;
-    use types::ContainerId;
-
-    const TIMEOUT: Duration = Duration::from_secs(20);
-
-    /// Counts this process's descriptors of `path`.
-    fn open_count(path: &Path) -> usize {
-        let open =
-            std::fs::read_dir("/proc/self/fd").expect("Linux").filter_map(|entry| entry.ok()?.path().read_link().ok());
-        open.filter(|target| target == path).count()
-    }
-
-    #[tokio::test]
-    async fn an_expired_lease_closes_its_descriptor() {
-        let dir = tempfile::tempdir().expect("a directory");
-        let path = dir.path().canonicalize().expect("the directory exists").join("block");
-        std::fs::write(&path, b"data").expect("written");
-        let rules = IdentityRules { auth: AuthType::Simple, nosasl_user: "guest".to_owned(), strict_channel: false };
-        let identify = Identify::new(rules, Channels::in_memory(), Groups::system(Arc::new(SystemClock)));
-        let (socket, block_path) = (LeaseSocket::bind(None).expect("a free name"), path.clone());
-        let address = socket.address().to_owned();
-        let service = NativeService::new(identify, Impersonation::none());
-        let service =
-            service.with_reads(|_, _, _| Box::pin(futures::stream::empty())).with_leases(socket, move |blocks, _| {
-                let lease = || rpc::FdLease {
-                    file: File::open(&block_path).expect("the file exists").into(),
-                    sums: rpc::Checksums::of(b"data"),
-                    hold: Box::new(()),
-                };
-                let leases = blocks.iter().map(|_| Some(lease())).collect();
-                async move { leases }
-            });
-        let server = Server::bind("127.0.0.1:0", ServerConfig::default()).expect("a free port").with_native(service);
-        let _running = server.serve(|_| Routes::new()).expect("threads");
-
-        let identity = Identity { user: "ann".to_owned(), auth: AuthType::Simple, acting_as: None };
-        let leases = FdLeases::open(&address, &identity.into()).await.expect("the socket is on this host");
-        let block = ContainerId(7).block(0).expect("a small index");
-        let lease = leases.acquire(&[block]).await.pop().flatten().expect("a lease");
-        let mut read = ShortCircuitRead::new(lease.clone());
-        assert_eq!(read.read(0, 4).await.expect("read"), &b"data"[..]);
-        assert!(leases.table.lock().release_expired(lease.acquired + LEASE_LIFETIME / 2) && !read.is_expired());
-        assert!(!leases.table.lock().release_expired(lease.acquired + LEASE_LIFETIME) && read.is_expired());
-        eventually_async(TIMEOUT, || async { open_count(&path) == 0 }).await;
-        let again = leases.acquire(&[block]).await.pop().flatten().expect("a second lease");
-        assert_eq!(ShortCircuitRead::new(again).read(0, 4).await.expect("read"), &b"data"[..]);
-    }
-}
+mod tests;

@@ -176,7 +176,7 @@ impl crate::NativeService {
     where
         F: std::future::Future<Output = Vec<Option<crate::FdLease>>> + Send + 'static,
     {
-        self.with_leases(socket, handler)
+        self.with_leases(socket, move |request, caller| handler(request.blocks, caller))
     }
 
     pub fn ask(

@@ -39,10 +39,10 @@ pub use grpc::encoded::Encoded;
 pub use grpc::pool::{MAX_ADDRESSES, Pool};
 pub use grpc::routes::{Body, GrpcResponse, Routes};
 pub use native::{
-    BlockConnection, Checksums, Content, ExpectedChecksums, FdLease, Keepalive, LeaseClient, LeaseHolder, LeaseSocket,
-    LeaseUse, LeasedFile, LocalSocket, MAX_CALLS, MAX_LEASES_PER_REQUEST, NativeConnection, NativeService, Part, Parts,
-    ReadPriority, ReceivedBytes, SEND_BYTES, WriteSink, WriteSinkFuture, crc32c, crc32c_append, is_in_memory,
-    reserve_for_read, wire,
+    BlockConnection, Checksums, Content, ExpectedChecksums, FdLease, Keepalive, LeaseClient, LeaseHolder, LeaseRequest,
+    LeaseSocket, LeaseUse, LeasedFile, LocalSocket, MAX_CALLS, MAX_LEASES_PER_REQUEST, NativeConnection, NativeService,
+    Part, Parts, ReadPriority, ReceivedBytes, SEND_BYTES, WriteSink, WriteSinkFuture, crc32c, crc32c_append,
+    is_in_memory, reserve_for_read, wire,
 };
 pub use reason::{reason_of, received_status, with_reason};
 pub use retry::{Attempt, RetryPolicy, retry};

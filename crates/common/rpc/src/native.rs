@@ -23,7 +23,9 @@ pub(crate) use client::decode_fault;
 pub use client::{Keepalive, NativeConnection};
 pub use lease_client::{LeaseClient, LeasedFile};
 pub(crate) use lease_server::serve as serve_leases;
-pub use lease_server::{FdLease, LeaseHolder, LeaseSocket, LeaseUse, MAX_LEASES_PER_REQUEST, is_in_memory};
+pub use lease_server::{
+    FdLease, LeaseHolder, LeaseRequest, LeaseSocket, LeaseUse, MAX_LEASES_PER_REQUEST, is_in_memory,
+};
 pub use read_client::{BlockConnection, LocalSocket};
 pub use read_server::{Content, Part, Parts, ReadPriority};
 pub use received::ReceivedBytes;

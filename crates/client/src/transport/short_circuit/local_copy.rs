@@ -55,7 +55,7 @@ impl LocalCopy {
         let changed = (file.ctime(), file.ctime_nsec());
         let verified = VerifiedCopy { block, device: file.dev(), inode: file.ino(), changed };
         if known != Some(verified) {
-            let mut reader = ShortCircuitRead::new(lease.clone());
+            let mut reader = ShortCircuitRead::new(lease.clone(), false);
             let mut offset = 0;
             while offset < length {
                 offset += length_of(&reader.read_uncounted(offset, length - offset).await?);
@@ -83,8 +83,10 @@ async fn renew(mut lease: Arc<FdLease>) {
         sleep_until(lease.acquired + RENEW_AFTER).await;
         let connection = lease.connection.clone();
         let acquired = Instant::now();
-        match connection.request(&[block]).await.and_then(|mut leases| leases.pop()?) {
-            Some(leased) => lease = FdLease::new(connection, block, acquired, leased),
+        let leased = connection.request(&[block]).await.and_then(|mut leases| leases.pop()?);
+        match leased.map(|leased| FdLease::new(connection, block, acquired, leased)).filter(|renewed| renewed.is_whole)
+        {
+            Some(renewed) => lease = renewed,
             None => sleep(RETRY_INTERVAL).await,
         }
     }

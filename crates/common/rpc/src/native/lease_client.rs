@@ -3,19 +3,20 @@
 use super::checksums::Checksums;
 use super::client::{decode_fault, handshake};
 use super::lease_server::{LeaseUse, MAX_LEASES_PER_REQUEST, is_in_memory};
-use super::wire::{Kind, NO_CALL, put, take};
+use super::wire::{Kind, NO_CALL, PIECE_BYTES, put, take};
 use crate::auth::login::Login;
 use crate::error::Error;
 use crate::server::MAX_MESSAGE_BYTES;
 use crate::status::status;
 use bytes::BytesMut;
 use prost::Message;
-use proto::internal::{BorrowBlocks, HeldLease, LentBlock, LentBlocks};
+use proto::internal::{BorrowBlocks, HeldLease, LeasedRange, LentBlock, LentBlocks};
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, IoSliceMut};
 use std::mem::MaybeUninit;
+use std::ops::Range;
 use std::os::fd::OwnedFd;
 use tokio::io::{AsyncWriteExt, Interest};
 use tokio::net::TcpStream;
@@ -54,6 +55,26 @@ pub struct LeasedFile {
     pub sums: Checksums,
     /// This many bytes were fetched and have not been read yet, so their first read is no hit.
     pub unread_bytes: u64,
+    /// The bitmap of [`crate::FdLease::pieces`]. It is empty for a whole block.
+    pieces: Vec<u64>,
+}
+
+impl LeasedFile {
+    pub fn is_whole(&self) -> bool {
+        self.pieces.is_empty()
+    }
+
+    /// Returns whether the lease allows a read of these bytes of the block. Bytes past its end are ignored.
+    pub fn covers(&self, range: &Range<u64>) -> bool {
+        let piece_bytes = PIECE_BYTES as u64;
+        let word_bits = u64::from(u64::BITS);
+        let has_piece = |piece: u64| {
+            let word = usize::try_from(piece / word_bits).ok().and_then(|index| self.pieces.get(index));
+            word.is_some_and(|word| word & (1 << (piece % word_bits)) != 0)
+        };
+        let end = range.end.min(self.sums.bytes());
+        self.is_whole() || (range.start / piece_bytes..end.div_ceil(piece_bytes)).all(has_piece)
+    }
 }
 
 impl LeaseClient {
@@ -87,16 +108,31 @@ impl LeaseClient {
         !self.is_busy
     }
 
-    /// Leases up to [`MAX_LEASES_PER_REQUEST`] blocks. Returns `None` for each block that is not leased. Panics unless
-    /// the connection is idle. If the future is dropped before it completes, the connection never becomes idle again.
+    /// Leases up to [`MAX_LEASES_PER_REQUEST`] whole blocks. Returns `None` for each block that is not leased. Panics
+    /// unless the connection is idle. If the future is dropped before it completes, the connection never becomes idle
+    /// again.
     ///
     /// Errors: the server's status, or UNAVAILABLE if the connection failed.
     pub async fn acquire(&mut self, blocks: Vec<u64>) -> Result<Vec<Option<LeasedFile>>, Status> {
+        self.request(blocks, false).await
+    }
+
+    /// Like [`LeaseClient::acquire`], but also accepts partly cached blocks, whose reads the caller must report with
+    /// [`LeaseClient::report_ranges`].
+    ///
+    /// A request for no blocks waits until the server has processed all earlier reports. Send it only to a server that
+    /// has leased a partly cached block, because servers before 0.7.0 do not respond to it.
+    pub async fn acquire_partial(&mut self, blocks: Vec<u64>) -> Result<Vec<Option<LeasedFile>>, Status> {
+        self.request(blocks, true).await
+    }
+
+    async fn request(&mut self, blocks: Vec<u64>, accepts_partial: bool) -> Result<Vec<Option<LeasedFile>>, Status> {
         assert!(!self.is_busy, "one request at a time");
         self.is_busy = true;
         self.last_call_id = self.last_call_id.checked_add(1).unwrap_or(NO_CALL + 1);
         let count = blocks.len();
-        let request = BorrowBlocks { blocks, by_part: true, reports_reads: true, ..BorrowBlocks::default() };
+        let request =
+            BorrowBlocks { blocks, by_part: true, reports_reads: true, accepts_partial, ..BorrowBlocks::default() };
         let mut out = BytesMut::new();
         put(&mut out, Kind::Borrow, 0, self.last_call_id, &request.encode_to_vec());
         self.stream.write_all(&out).await.map_err(|error| self.connection_error(&error))?;
@@ -130,7 +166,7 @@ impl LeaseClient {
     /// Pairs `block` with the next received descriptor. If the process reached its descriptor limit, the last
     /// descriptors are missing.
     fn leased_file(&mut self, block: LentBlock) -> Option<LeasedFile> {
-        let LentBlock { loan: lease_id, length, crcs, unread_bytes } = block;
+        let LentBlock { loan: lease_id, length, crcs, unread_bytes, pieces } = block;
         let file = if lease_id == 0 { None } else { self.files.pop_front() }?;
         // Reject a file whose checksums do not cover its length.
         let checksums = Checksums::parse(length, crcs)?;
@@ -140,6 +176,7 @@ impl LeaseClient {
             file: file.into(),
             sums: checksums,
             unread_bytes,
+            pieces,
         })
     }
 
@@ -162,6 +199,11 @@ impl LeaseClient {
     /// Reports all reads so far of leases that are still held. Returns false if the message could not be sent at once.
     pub fn report_usage(&mut self, held: Vec<HeldLease>) -> bool {
         self.try_send(&BorrowBlocks { held, ..BorrowBlocks::default() })
+    }
+
+    /// Reports reads of partly cached blocks, oldest first. Returns false if the message could not be sent at once.
+    pub fn report_ranges(&mut self, ranges: &[LeasedRange]) -> bool {
+        self.try_send(&BorrowBlocks { ranges: ranges.to_vec(), ..BorrowBlocks::default() })
     }
 
     fn try_send(&mut self, message: &BorrowBlocks) -> bool {

@@ -1,4 +1,4 @@
-//! The server side of short-circuit reads: leases descriptors of fully cached blocks over a UNIX socket.
+//! The server side of short-circuit reads: leases descriptors of cached blocks over a UNIX socket.
 //!
 //! A lease ends on release, on disconnect, or after [`LEASE_DURATION`]. The block can then be evicted, but the
 //! descriptor stays readable. The socket also accepts ordinary read and write connections.
@@ -13,7 +13,7 @@ use crate::stream::Stream;
 use bytes::BytesMut;
 use futures::future::BoxFuture;
 use prost::Message;
-use proto::internal::{BorrowBlocks, FramesHello, LentBlock, LentBlocks};
+use proto::internal::{BorrowBlocks, FramesHello, LeasedRange, LentBlock, LentBlocks};
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
@@ -43,12 +43,22 @@ const MAX_CONNECTIONS: usize = 1024;
 /// Maximum size of a request, which lists the blocks to lease and the leases to release.
 const MAX_REQUEST_BYTES: usize = 64 << 10;
 
+/// The blocks that a client asks to lease.
+pub struct LeaseRequest {
+    pub blocks: Vec<u64>,
+    /// Whether the client understands [`FdLease::pieces`]. Any other client may get only whole blocks.
+    pub accepts_partial: bool,
+}
+
 /// A block file that is leased to a client.
 pub struct FdLease {
     /// The descriptor to pass to the client. It must be read-only.
     pub file: OwnedFd,
-    /// The checksums of the block, which fills the whole file.
+    /// The checksums of the block, which starts at the start of the file.
     pub sums: Checksums,
+    /// The bitmap of the pieces that the client may read, or `None` for the whole block. Piece 0 is the lowest bit of
+    /// the first word.
+    pub pieces: Option<Vec<u64>>,
     /// A guard that is dropped when the lease ends.
     pub hold: Box<dyn LeaseHolder>,
 }
@@ -57,6 +67,10 @@ pub struct FdLease {
 pub trait LeaseHolder: Send {
     /// Receives the client's reads so far. Never called for a client of an earlier release, which reports none.
     fn report(&mut self, _usage: LeaseUse) {}
+
+    /// Receives one read of a partly cached block, before the [`LeaseHolder::report`] that includes it. The range comes
+    /// from the client, and may lie outside the block.
+    fn report_range(&mut self, _range: &LeasedRange) {}
 
     /// Returns the bytes of the block that were fetched and have not been read yet.
     fn unread_bytes(&self) -> u64 {
@@ -79,7 +93,7 @@ pub fn is_in_memory(file: impl AsFd) -> bool {
 }
 
 pub(super) type LeaseHandler =
-    Box<dyn Fn(Vec<u64>, Arc<Principal>) -> BoxFuture<'static, Vec<Option<FdLease>>> + Send + Sync>;
+    Box<dyn Fn(LeaseRequest, Arc<Principal>) -> BoxFuture<'static, Vec<Option<FdLease>>> + Send + Sync>;
 
 pub(super) struct LeaseService {
     pub(super) socket: LeaseSocket,
@@ -245,8 +259,22 @@ impl LeaseSession {
                 }
                 Err(error) => return Err(io::Error::other(error)),
             };
-            let BorrowBlocks { blocks, returned, by_part, reports_reads, read_bytes, reads, held } =
-                BorrowBlocks::decode(frame.body).map_err(io::Error::other)?;
+            let BorrowBlocks {
+                blocks,
+                returned,
+                by_part,
+                reports_reads,
+                read_bytes,
+                reads,
+                held,
+                accepts_partial,
+                ranges,
+            } = BorrowBlocks::decode(frame.body).map_err(io::Error::other)?;
+            for range in &ranges {
+                if let Some((_, holder)) = self.leases.get_mut(&range.lease) {
+                    holder.report_range(range);
+                }
+            }
             let mut usages = read_bytes.into_iter().zip(reads).map(|(bytes, reads)| LeaseUse { bytes, reads });
             for lease_id in &returned {
                 if let (Some((_, mut holder)), Some(usage)) = (self.leases.remove(lease_id), usages.next()) {
@@ -258,8 +286,9 @@ impl LeaseSession {
                     holder.report(LeaseUse { bytes: report.read_bytes, reads: report.reads });
                 }
             }
-            if !blocks.is_empty() {
-                self.handle_lease_request(frame.call, blocks, by_part, reports_reads).await?;
+            if !blocks.is_empty() || accepts_partial {
+                let request = LeaseRequest { blocks, accepts_partial };
+                self.handle_lease_request(frame.call, request, by_part, reports_reads).await?;
             }
         }
     }
@@ -281,12 +310,12 @@ impl LeaseSession {
     async fn handle_lease_request(
         &mut self,
         call: u32,
-        blocks: Vec<u64>,
+        request: LeaseRequest,
         by_part: bool,
         reports_reads: bool,
     ) -> io::Result<()> {
         let mut out = BytesMut::new();
-        let mut leases = match self.open_leases(blocks).await {
+        let mut leases = match self.open_leases(request).await {
             Ok(leases) => leases,
             Err(error) => {
                 put_fault(&mut out, self.caller.version, call, &error);
@@ -299,7 +328,7 @@ impl LeaseSession {
         let mut files = Vec::new();
         let mut response = LentBlocks::default();
         for lease in leases {
-            let Some(FdLease { file, sums: checksums, hold: holder }) =
+            let Some(FdLease { file, sums: checksums, pieces, hold: holder }) =
                 lease.filter(|_| self.leases.len() < MAX_LEASES_PER_CONNECTION)
             else {
                 response.blocks.push(LentBlock::default());
@@ -311,24 +340,25 @@ impl LeaseSession {
             files.push(file);
             let length = checksums.bytes();
             let crcs = if by_part { checksums.crcs().to_vec() } else { checksums.covering(&(0..length)).crcs };
-            response.blocks.push(LentBlock { loan: self.last_lease_id, length, crcs, unread_bytes });
+            let pieces = pieces.unwrap_or_default();
+            response.blocks.push(LentBlock { loan: self.last_lease_id, length, crcs, unread_bytes, pieces });
         }
         put(&mut out, Kind::Lent, 0, call, &response.encode_to_vec());
         let sent = send_with_descriptors(&self.stream, &out, &files).await?;
         self.stream.write_all(&out[sent..]).await
     }
 
-    async fn open_leases(&mut self, blocks: Vec<u64>) -> Result<Vec<Option<FdLease>>, Status> {
+    async fn open_leases(&mut self, request: LeaseRequest) -> Result<Vec<Option<FdLease>>, Status> {
         let (Some(lease_service), Some(auth)) = (&self.service.leases, &self.service.auth) else {
             return Err(status(ErrorKind::Unimplemented, "this server does not offer short-circuit reads"));
         };
-        if blocks.len() > MAX_LEASES_PER_REQUEST {
-            let why =
-                format!("{} blocks in one lease request exceed the limit of {MAX_LEASES_PER_REQUEST}", blocks.len());
+        let count = request.blocks.len();
+        if count > MAX_LEASES_PER_REQUEST {
+            let why = format!("{count} blocks in one lease request exceed the limit of {MAX_LEASES_PER_REQUEST}");
             return Err(status(ErrorKind::Invalid, why));
         }
         let principal = self.caller.block_principal(&auth.identify).await?;
-        Ok((lease_service.handler)(blocks, principal).await)
+        Ok((lease_service.handler)(request, principal).await)
     }
 }
 

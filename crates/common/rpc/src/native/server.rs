@@ -1,6 +1,6 @@
 //! The server side of a native protocol connection: handshake and call dispatch.
 
-use super::lease_server::{FdLease, LeaseHandler, LeaseService, LeaseSocket};
+use super::lease_server::{FdLease, LeaseHandler, LeaseRequest, LeaseService, LeaseSocket};
 use super::read_server::{self, Parts, ReadHandler, ReadPriority};
 use super::wire::{Frame, FrameError, Kind, NO_CALL, put, take};
 use super::write_server::{WriteHandler, WriteSinkFuture};
@@ -115,12 +115,12 @@ impl NativeService {
     pub fn with_leases<F>(
         self,
         socket: LeaseSocket,
-        handler: impl Fn(Vec<u64>, Arc<Principal>) -> F + Send + Sync + 'static,
+        handler: impl Fn(LeaseRequest, Arc<Principal>) -> F + Send + Sync + 'static,
     ) -> NativeService
     where
         F: Future<Output = Vec<Option<FdLease>>> + Send + 'static,
     {
-        let handler: LeaseHandler = Box::new(move |blocks, caller| handler(blocks, caller).boxed());
+        let handler: LeaseHandler = Box::new(move |request, caller| handler(request, caller).boxed());
         NativeService { leases: Some(LeaseService { socket, handler }), ..self }
     }
 

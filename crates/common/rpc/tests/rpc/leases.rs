@@ -6,7 +6,7 @@ use prost::Message;
 use proto::internal::{BorrowBlocks, FramesHello, LentBlocks};
 use rpc::wire::{self, Kind};
 use rpc::{
-    AuthType, BlockConnection, Checksums, FdLease, Identity, LeaseClient, LeaseSocket, LeasedFile,
+    AuthType, BlockConnection, Checksums, FdLease, Identity, LeaseClient, LeaseRequest, LeaseSocket, LeasedFile,
     MAX_LEASES_PER_REQUEST,
 };
 use std::fs::File;
@@ -24,6 +24,8 @@ use tonic::Code;
 const REFUSED: u64 = 1_000;
 /// A block with several pieces.
 const LARGE: u64 = 999;
+/// A block of the same length. A client that accepts partly cached blocks gets its first and last piece.
+const PARTIAL: u64 = 998;
 
 /// Counts one active lease until it is dropped.
 struct CountedLease(Arc<AtomicUsize>);
@@ -41,24 +43,25 @@ impl Drop for CountedLease {
 fn server(dir: &Path, socket_path: Option<&Path>) -> (TestServer, Arc<AtomicUsize>) {
     let (dir, active_leases) = (dir.to_owned(), Arc::new(AtomicUsize::new(0)));
     let (socket, counter) = (LeaseSocket::bind(socket_path).expect("bind the socket"), active_leases.clone());
-    let lease_block = move |block: u64| {
+    let lease_block = move |block: u64, accepts_partial: bool| {
         let path = dir.join(block.to_string());
-        let text = block.to_string().repeat(if block == LARGE { 50_000 } else { 1 });
+        let text = block.to_string().repeat(if block >= PARTIAL { 50_000 } else { 1 });
         File::create(&path).and_then(|mut file| file.write_all(text.as_bytes())).expect("write the block file");
         counter.fetch_add(1, Ordering::SeqCst);
         FdLease {
             file: File::open(&path).expect("the file exists").into(),
             sums: Checksums::of(text.as_bytes()),
+            pieces: (block == PARTIAL && accepts_partial).then(|| vec![0b101]),
             hold: Box::new(CountedLease(counter.clone())),
         }
     };
     let lease_block = Arc::new(lease_block);
     let started = start_native(Setup::default(), |service| {
         let service = service.with_reads(|_, _, _| Box::pin(futures::stream::empty()));
-        service.with_leases(socket, move |blocks, caller| {
+        service.with_leases(socket, move |LeaseRequest { blocks, accepts_partial }, caller| {
             assert_eq!(caller.user, "ann");
-            let lease_block = lease_block.clone();
-            async move { blocks.into_iter().map(|block| (block < REFUSED).then(|| lease_block(block))).collect() }
+            let leases = blocks.into_iter().map(|block| (block < REFUSED).then(|| lease_block(block, accepts_partial)));
+            std::future::ready(leases.collect())
         })
     });
     (started, active_leases)
@@ -106,6 +109,22 @@ async fn leases_last_until_they_are_released() {
     assert!(client.is_idle());
     drop(client);
     eventually_async(TIMEOUT, || async { active_leases.load(Ordering::SeqCst) == 0 }).await;
+}
+
+#[tokio::test]
+async fn a_bitmap_is_sent_on_request_and_limits_the_readable_ranges() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let (server, _) = server(dir.path(), None);
+    let mut client = lease_client(&server).await;
+    let leased = client.acquire_partial(vec![PARTIAL, LARGE]).await.expect("the call succeeds");
+    let [Some(partial), Some(whole)] = &leased[..] else { panic!("{leased:?}") };
+    assert!(whole.is_whole() && whole.covers(&(0..u64::MAX)));
+    assert!(!partial.is_whole());
+    assert!(partial.covers(&(0..65_536)) && partial.covers(&(131_072..u64::MAX)));
+    assert!(!partial.covers(&(0..65_537)) && !partial.covers(&(131_071..131_073)));
+    assert!(client.acquire_partial(Vec::new()).await.expect("an empty request gets a response").is_empty());
+    let leased = client.acquire(vec![PARTIAL]).await.expect("the call succeeds");
+    assert!(leased[0].as_ref().is_some_and(LeasedFile::is_whole), "the handler was not offered a bitmap");
 }
 
 #[tokio::test]

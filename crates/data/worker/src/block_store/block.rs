@@ -15,7 +15,7 @@ use rpc::{Checksums, Content, ExpectedChecksums};
 use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use tier::{AccessEvent, AccessKind, Class, PIECE_BYTES, Presence};
 use tracing::warn;
 use types::{BlockId, DirIndex, MountId};
@@ -63,6 +63,8 @@ pub(super) struct Block {
     create_lock: Mutex<()>,
     pub table: Mutex<PieceTable>,
     corruption: CorruptionFlag,
+    /// The number of leases that were taken to fill the block.
+    fillers: AtomicU32,
 }
 
 impl Block {
@@ -76,6 +78,7 @@ impl Block {
             create_lock: Mutex::default(),
             table: Mutex::new(table),
             corruption: CorruptionFlag::default(),
+            fillers: AtomicU32::new(0),
         }
     }
 }
@@ -134,6 +137,7 @@ pub struct Lease {
     pub(super) block: Arc<Block>,
     /// Whether a client accessed the block through this lease.
     pub(super) is_client_access: AtomicBool,
+    is_filler: bool,
 }
 
 /// The result of [`Lease::read`].
@@ -147,13 +151,28 @@ pub enum ReadOutcome {
 
 impl Drop for Lease {
     fn drop(&mut self) {
+        if self.is_filler {
+            self.block.fillers.fetch_sub(1, Ordering::Release);
+        }
         self.inner.close(self.block.copy, *self.is_client_access.get_mut());
     }
 }
 
 impl Lease {
     pub(super) fn new(inner: Arc<Inner>, block: Arc<Block>) -> Lease {
-        Lease { inner, block, is_client_access: AtomicBool::new(false) }
+        Lease { inner, block, is_client_access: AtomicBool::new(false), is_filler: false }
+    }
+
+    pub(super) fn into_filler(mut self) -> Lease {
+        self.block.fillers.fetch_add(1, Ordering::Relaxed);
+        self.is_filler = true;
+        self
+    }
+
+    /// Returns whether anybody holds a lease that was taken to fill the block. A prefetch window holds one until its
+    /// reader has passed the prefetched range.
+    pub fn has_fillers(&self) -> bool {
+        self.block.fillers.load(Ordering::Acquire) > 0
     }
 
     pub fn id(&self) -> BlockId {
@@ -183,6 +202,9 @@ impl Lease {
     pub fn is_whole(&self) -> bool {
         self.block.table.lock().presence.is_whole()
     }
+    pub fn presence(&self) -> Presence {
+        self.block.table.lock().presence.clone()
+    }
     pub fn has(&self, piece: u32) -> bool {
         self.block.table.lock().presence.has(piece)
     }
@@ -207,18 +229,14 @@ impl Lease {
         self.block.table.lock().origin.clone()
     }
 
-    /// Returns a file descriptor and the checksums for a short-circuit read. Returns `None` if the block is incomplete
-    /// or packed, or its disk hangs or has no descriptors.
+    /// Returns a file descriptor and the checksums for a short-circuit read. Returns `None` if the block is packed, or
+    /// its disk hangs or has no descriptors.
     pub fn short_circuit_file(&self) -> Option<(OwnedFd, Checksums)> {
-        let checksums = {
-            let table = self.block.table.lock();
-            table.presence.is_whole().then(|| table.checksums.clone())?
-        };
         let file = self.block.file.lock().clone().filter(|_| !self.inner.dir(self.block.dir).disk.is_hung())?;
         let descriptor = file.lend().inspect_err(
             |error| tracing::debug!(block = %self.id(), %error, "cannot lease the block for a short-circuit read"),
         );
-        Some((descriptor.ok()?, checksums))
+        Some((descriptor.ok()?, self.block.table.lock().checksums.clone()))
     }
 
     /// Keeps the block from eviction while the guard lives, without keeping its file open.

@@ -43,13 +43,13 @@ impl BlockStore {
         for _ in 0..3 {
             if let Some(lease) = self.inner.lease(block).await? {
                 if lease.length() == length && lease.is_compatible_with(origin) {
-                    return Ok(lease);
+                    return Ok(lease.into_filler());
                 }
                 drop(lease);
                 self.drop_block(block, RemovalCause::Replaced);
             }
             if let Some(lease) = self.inner.insert_empty(block, length, origin)? {
-                return Ok(lease);
+                return Ok(lease.into_filler());
             }
         }
         Err(WorkerError::Busy { what: "changes to one block", limit: 3 })

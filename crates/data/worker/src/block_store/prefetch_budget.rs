@@ -89,6 +89,13 @@ impl PrefetchBudget {
             && self.account.lock().blocks.get(&block).is_some_and(|unread| unread.overlaps(pieces))
     }
 
+    /// Returns the pieces of `block` for which [`PrefetchBudget::has_unread`] is true.
+    pub fn unread_pieces(&self, block: BlockId) -> Vec<Range<u32>> {
+        let account = self.account.lock();
+        let ranges = account.blocks.get(&block).into_iter().flat_map(|unread| &unread.ranges);
+        ranges.map(|(pieces, _)| pieces.clone()).collect()
+    }
+
     /// Returns whether a client may load another whole block in advance. It may not while too many earlier ones went
     /// unread.
     pub fn may_load(&self) -> bool {

@@ -91,3 +91,32 @@ async fn at_most_a_quarter_of_the_capacity_is_leased() {
     let again = leases.acquire((4..8).map(|index| wire(1, index)).collect()).await.expect("answered");
     assert_eq!(again.iter().flatten().count(), 4, "released capacity can be leased again");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_partial_block_is_leased_only_with_a_bitmap_and_is_charged_for_its_cached_bytes() {
+    const BLOCKS: u64 = 8;
+    let cluster = Cluster::with(|config| config.directories[0].quota_bytes = 64 * MIB).await;
+    let data = pattern(1, BLOCKS * BLOCK);
+    cluster.object(1, &data).await;
+    let client = cluster.client().await;
+    for index in 0..BLOCKS {
+        client.read(block(1, index), MIB, MIB).await.expect("read");
+    }
+    cluster.idle().await;
+    let blocks: Vec<u64> = (0..BLOCKS).map(|index| wire(1, index)).collect();
+    let mut leases = lease_client(&cluster, "ann").await;
+    assert!(leases.acquire(blocks.clone()).await.expect("answered").iter().all(Option::is_none));
+    assert_eq!(cluster.worker().metrics().lent_blocks.get(), 0);
+
+    let granted = leases.acquire_partial(blocks).await.expect("answered");
+    assert!(granted.iter().all(Option::is_some), "as whole blocks, only four would fit a quarter of 64 MiB");
+    let first = granted[0].as_ref().expect("leased");
+    assert!(first.covers(&(MIB..2 * MIB)) && !first.covers(&(MIB - 1..MIB)) && !first.covers(&(BLOCK - 1..BLOCK)));
+    let mut bytes = vec![0; 1 << 20];
+    first.file.read_exact_at(&mut bytes, MIB).expect("readable");
+    assert!(bytes == data[1 << 20..2 << 20]);
+    assert_eq!(first.sums.covering(&(MIB..2 * MIB)).verify(&bytes), Ok(()));
+    assert_eq!(cluster.worker().opens(block(1, 0)), 1, "the block cannot be evicted");
+    drop(leases);
+    eventually_async(TIMEOUT, || async { cluster.worker().opens(block(1, 0)) == 0 }).await;
+}

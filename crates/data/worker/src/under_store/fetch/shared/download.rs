@@ -24,6 +24,8 @@ use ufs::{Failure, Key, Layered, Priority, ReadStream, UfsError, Verb};
 const CACHE_WRITES_MAX: usize = 4;
 /// Total time that a slow disk may delay a fetch before the fetch bypasses the cache. Loads have no limit.
 const DISK_WAIT_MAX: Duration = Duration::from_millis(500);
+/// An object up to this size is verified before any of it is delivered, so smaller chunks would not arrive sooner.
+const SMALL_OBJECT_BYTES: u64 = 1 << 20;
 
 /// The source and destination of a fetch.
 pub struct FetchPlan {
@@ -137,6 +139,7 @@ async fn download(inner: &Inner, fetch: &SharedFetch, plan: &FetchPlan) -> Resul
     inner.metrics.fetches.inc();
     namespace_stats.record_store_request();
     let range = plan.object_offset(pieces.start)..plan.object_offset(pieces.end);
+    let is_small_object = range.start == 0 && range.end == plan.block_range.end && range.end <= SMALL_OBJECT_BYTES;
     let mut body = match Box::pin(preview::open_body(inner, &mounted.layered, fetch, plan, range.clone())).await? {
         Some(body) => body,
         None => open_body(inner, &mounted.layered, fetch, plan, range).await?,
@@ -147,7 +150,7 @@ async fn download(inner: &Inner, fetch: &SharedFetch, plan: &FetchPlan) -> Resul
     };
     let mut cache_writer = CacheWriter::new(fetch, plan);
     // The chunks start small and double, so that the first bytes reach the reader early.
-    let mut chunk_pieces = 1;
+    let mut chunk_pieces = if is_small_object { CHUNK_PIECES_MAX } else { 1 };
     let mut allowed_bytes = 0;
     loop {
         cache_writer.collect_finished();
