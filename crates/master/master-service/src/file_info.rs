@@ -39,14 +39,34 @@ pub fn source_ip<T>(request: &tonic::Request<T>) -> Option<IpAddr> {
 }
 
 pub fn file_info_without_blocks(shared: &Shared, status: &Status) -> FileInfo {
+    info_in_context(InfoContext::new(shared, status), status)
+}
+
+/// The state of the master that a `FileInfo` without blocks depends on.
+#[derive(Clone, Copy)]
+pub(crate) struct InfoContext {
+    pub hides_store: bool,
+    pub is_rate_limited: bool,
+}
+
+impl InfoContext {
+    pub fn new(shared: &Shared, status: &Status) -> InfoContext {
+        InfoContext {
+            // Every user can list `/`, whereas the mount table shows a URI only to those who may see it.
+            hides_store: status.mount.path == status.spot.path && shared.config.security.is_required(),
+            is_rate_limited: shared.rates.limits.applies(status.mount.id, &RateKind::ALL),
+        }
+    }
+}
+
+/// Builds a `FileInfo` without blocks. The digest of a listing must cover all that this reads.
+pub(crate) fn info_in_context(context: InfoContext, status: &Status) -> FileInfo {
     let ResolvedInode { inode, path, .. } = &status.spot;
-    // Every user can list `/`, whereas the mount table shows a URI only to those who may see it.
-    let hides_store = status.mount.path == *path && shared.config.security.is_required();
     let mut info = FileInfo {
         file_id: Some(inode.container.file().to_wire()),
         name: Some(path.file_name().to_owned()),
         path: Some(path.as_str().to_owned()),
-        ufs_path: Some(if hides_store { String::new() } else { status.ufs_path() }),
+        ufs_path: Some(if context.hides_store { String::new() } else { status.ufs_path() }),
         creation_time_ms: Some(inode.created.0),
         last_modification_time_ms: Some(inode.modified.0),
         last_access_time_ms: Some(inode.extension().accessed.unwrap_or(inode.modified).0),
@@ -81,7 +101,7 @@ pub fn file_info_without_blocks(shared: &Shared, status: &Status) -> FileInfo {
             info.persisted = Some(file.persistence == PersistenceState::Persisted);
             info.persistence_state = Some(file.persistence.name().to_owned());
             info.ufs_fingerprint = file.fingerprint.as_ref().map(ToString::to_string);
-            if shared.rates.limits.applies(status.mount.id, &RateKind::ALL) {
+            if context.is_rate_limited {
                 info.xattr.insert(RateKind::XATTR.to_owned(), b"true".to_vec().into());
             }
         }
@@ -104,7 +124,7 @@ pub fn mount_point_info(mount: meta::Mount) -> MountPointInfo {
 }
 
 /// Fills in the block list, in index order and with actual lengths, and the percentage that is cached.
-fn add_blocks(shared: &Shared, status: &Status, reader: Option<IpAddr>, info: &mut FileInfo) {
+pub(crate) fn add_blocks(shared: &Shared, status: &Status, reader: Option<IpAddr>, info: &mut FileInfo) {
     let reported = shared.locations.of(status.spot.inode.container);
     let mut remaining = reported.as_slice();
     let addresses = shared.addresses.load();

@@ -1,8 +1,8 @@
 //! goosefs.v1.FileSystem: translates the native protocol to and from [`FileSystem`] operations.
 
-use super::file_info::file_info_without_blocks;
 use super::objects::{self, object_key};
-use super::responses::{RpcResult, done_response, entry, entry_response, entry_with, failure};
+use super::pages::page_response;
+use super::responses::{RpcResult, done_response, entry, entry_response, failure};
 use super::{path, require_principal};
 use crate::background::Services;
 use crate::grants::Grants;
@@ -10,13 +10,12 @@ use futures::FutureExt;
 use master_background::jobs::Jobs;
 use master_driver::LONG_CALL;
 use master_fs::freshness::{Opening, PreviewAnswer, PreviewRequest, Previewed, Stability};
-use master_fs::{EntryPage, FileSystem, Freshness, ObjectRead, Order, PageQuery, SummaryStep};
+use master_fs::{FileSystem, Freshness, ObjectRead, Order, PageQuery, SummaryStep};
 use master_shared::error::Error;
 use meta::{
     CreateDirectory, Creation, Done, NativeOp, NewTime, Op, Reject, Remove, Rename, SetAcl, SetAttribute, SetXattr,
     Status, XattrMode,
 };
-use prost::Message;
 use proto::admin::{
     self as wire, ChangeEntryRequest, ChangeXattrRequest, DoneResponse, Entry, EntryResponse, Headers,
     ListEntriesRequest, ListEntriesResponse, LookupInodeRequest, LookupRequest, MakeDirectoryRequest,
@@ -28,11 +27,9 @@ use proto::convert::{self, operation_id::from_admin};
 use proto::grpc::file::FileSystemMasterCommonPOptions;
 use std::sync::Arc;
 use tonic::{Request, Response};
-use types::{ErrorKind, MAX_NAME_BYTES, PersistenceState, Principal, Right, UnixMs};
+use types::{ErrorKind, MAX_NAME_BYTES, Principal, Right, UnixMs};
 
 const PAGE_ENTRIES_MAX: usize = 1000;
-/// A page ends early at this size, so that it fits into one message.
-const PAGE_BYTES_MAX: usize = 2 << 20;
 /// Longest prefix or cursor. Renames can make a key longer than the path limit.
 const KEY_BYTES_MAX: usize = 64 << 10;
 
@@ -91,7 +88,7 @@ impl file_system_server::FileSystem for Files {
             Ok((self.fs.page(&principal, &path, &query).await?, stability(&self.fs, query.fresh)))
         };
         Ok(Response::new(match page.await {
-            Ok((page, stability)) => self.page_response(page, &request, stability).await,
+            Ok((page, stability)) => page_response(&self.fs, page, &request, stability).await,
             Err(error) => ListEntriesResponse { failure: failure(error)?, ..Default::default() },
         }))
     }
@@ -310,38 +307,6 @@ impl Files {
             }
         }
         Err(Reject::Busy(format!("{path} is being rewritten in the under store; try again")).into())
-    }
-
-    async fn page_response(
-        &self,
-        page: EntryPage,
-        request: &ListEntriesRequest,
-        mut stability: Stability<'_>,
-    ) -> ListEntriesResponse {
-        let mut response = ListEntriesResponse { next: page.next, ..Default::default() };
-        let (mut bytes, mut since_yield) = (0, 0);
-        for listed in page.entries {
-            let status = &listed.status;
-            // Any worker can serve a persisted file. Other files can be read only where their blocks are.
-            let is_persisted = status.spot.inode.file().is_some_and(|it| it.persistence == PersistenceState::Persisted);
-            let mut entry = match is_persisted && !request.locations {
-                true => entry_with(self.fs.shared(), file_info_without_blocks(self.fs.shared(), status), status),
-                false => entry(self.fs.shared(), status),
-            };
-            entry.stable_for_ms = stability.stable_for_ms(status);
-            entry.is_in_table_log = stability.is_in_table_log(status);
-            if request.exact {
-                entry.storage.extend(self.fs.storage_headers(status).unwrap_or_default());
-            }
-            bytes += entry.encoded_len();
-            response.entries.push(entry);
-            if bytes >= PAGE_BYTES_MAX {
-                response.next = Some(listed.key);
-                break;
-            }
-            self.fs.shared().yield_queue.yield_after(1, &mut since_yield).await;
-        }
-        response
     }
 
     async fn rename(&self, principal: &Principal, request: RenameEntryRequest) -> Result<(), Error> {

@@ -30,6 +30,7 @@ pub mod metrics;
 pub mod monitoring;
 pub mod namespace;
 mod objects;
+mod pages;
 mod persistence;
 pub mod quarantine;
 pub mod rates;

@@ -10,6 +10,19 @@ use tonic::Response;
 
 pub type RpcResult<T> = Result<Response<T>, tonic::Status>;
 
+/// The numbers by which clients know an entry's inode and its directory.
+#[derive(Clone, Copy)]
+pub struct InodeNumbers {
+    pub own: u64,
+    pub parent: u64,
+}
+
+impl InodeNumbers {
+    pub fn new(shared: &Shared, status: &Status) -> InodeNumbers {
+        InodeNumbers { own: shared.inode_number(status.spot.inode.id), parent: shared.inode_number(status.spot.parent) }
+    }
+}
+
 pub fn entry_response(shared: &Shared, result: Result<Status, Error>) -> RpcResult<EntryResponse> {
     Ok(Response::new(match result {
         Ok(status) => EntryResponse { failure: None, entry: Some(entry(shared, &status)) },
@@ -22,16 +35,16 @@ pub fn done_response(result: Result<(), Error>) -> RpcResult<DoneResponse> {
 }
 
 pub fn entry(shared: &Shared, status: &Status) -> Entry {
-    entry_with(shared, file_info(shared, status), status)
+    entry_with(InodeNumbers::new(shared, status), file_info(shared, status), status)
 }
 
-pub fn entry_with(shared: &Shared, info: FileInfo, status: &Status) -> Entry {
+pub fn entry_with(numbers: InodeNumbers, info: FileInfo, status: &Status) -> Entry {
     let inode = &status.spot.inode;
     let extension = inode.extension();
     Entry {
         info: Some(info),
-        inode: shared.inode_number(inode.id),
-        parent: Some(shared.inode_number(status.spot.parent)),
+        inode: numbers.own,
+        parent: Some(numbers.parent),
         changed_unix_ms: extension.changed.unwrap_or(inode.modified).0,
         etag: extension.etag.clone(),
         headers: extension.headers.clone().map(|headers| Headers { values: headers.into_iter().collect() }),
