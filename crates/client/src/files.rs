@@ -30,6 +30,8 @@ pub use attributes::{Change, Time, XattrMode};
 pub use draft::{Begin, Commit, Condition, Draft};
 pub use entry::{Entry, Lookup};
 pub use error::FileError;
+#[doc(hidden)]
+pub use list::SharedPage;
 pub use list::{List, Page, Summary};
 pub use lock::{ListedLock, Lock, LockConflict, LockKind, LockOutcome, LockOwner, LockedFile};
 pub use names::Existing;

@@ -10,6 +10,8 @@ pub(crate) const CHUNK_BYTES: u64 = REQUEST_BYTES as u64;
 /// The shares add up to about three quarters. The rest covers threads, connections, handles and allocator overhead.
 pub(crate) struct Budget {
     pub node_bytes: usize,
+    /// For the pages of earlier listings. They share most of their entries with the nodes.
+    pub page_bytes: usize,
     /// Without a reservation, a reader does not prefetch.
     pub prefetch: Pool,
     /// Without a reservation, a writer spools instead of streaming.
@@ -28,6 +30,7 @@ impl Budget {
         let pool = |parts_of_32| Pool(Arc::new(Semaphore::new(share(parts_of_32).min(Semaphore::MAX_PERMITS))));
         Budget {
             node_bytes: share(8),
+            page_bytes: share(2),
             prefetch: pool(8),
             streams: pool(4),
             write_behind: pool(1),

@@ -44,7 +44,7 @@ pub(crate) struct State {
     pub fetched: Instant,
     /// When this mount last changed the file or directory without learning its new attributes.
     pub invalidated: Option<Instant>,
-    /// The path comes from the previous daemon's record, which does not follow renames.
+    /// The path may have missed a rename: it comes from the previous daemon's record, or a command has changed its tree.
     pub is_path_unverified: bool,
     pub parent: INodeNo,
     /// `st_ino`.
@@ -77,6 +77,8 @@ pub(crate) struct State {
     /// The kernel may have cached pages of other content, so the next `open` must drop them.
     pub has_stale_pages: bool,
     pub opener: Option<Opener>,
+    /// When the file was last opened for reading.
+    pub opened: Option<Instant>,
     pub backing_id: Option<u32>,
     /// The fields by which the node's record is known to be up to date.
     pub recorded: Option<(FileId, Link, Option<u32>)>,
@@ -151,6 +153,7 @@ impl Node {
             announced_length,
             has_stale_pages: false,
             opener: None,
+            opened: None,
             backing_id: None,
             recorded: None,
         };

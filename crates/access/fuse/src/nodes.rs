@@ -257,7 +257,7 @@ impl Table {
 }
 
 /// Estimates the memory of a node, with its share of the table.
-fn estimate_bytes(entry: &Entry) -> usize {
+pub(crate) fn estimate_bytes(entry: &Entry) -> usize {
     const BLOCK_BYTES: usize = 256;
     const ACL_ENTRY_BYTES: usize = 64;
     const ATTRIBUTE_BYTES: usize = 256;

@@ -6,6 +6,7 @@ mod bound;
 mod cache;
 mod followers;
 mod identity;
+mod known_pages;
 mod link;
 mod list;
 mod locks;
@@ -95,6 +96,7 @@ pub(crate) struct Vfs {
     reopens: reopen::Reopens,
     refusals: refusals::Refusals,
     walks: walks::Walks,
+    known_pages: known_pages::KnownPages,
     /// The inodes whose creator is recorded.
     created_inodes: Mutex<BTreeSet<u64>>,
     guard: Guard,
@@ -134,6 +136,7 @@ impl Vfs {
             reopens: reopen::Reopens::default(),
             refusals: refusals::Refusals::default(),
             walks: walks::Walks::default(),
+            known_pages: known_pages::KnownPages::new(budget.page_bytes),
             created_inodes: Mutex::default(),
             guard: Guard::default(),
             tree_counter: TreeCounter::default(),

@@ -2,8 +2,10 @@
 
 use super::{Entry, FileError, Files, Result};
 use crate::Freshness;
+use bytes::Bytes;
 use proto::admin::list_entries_request::Order;
-use proto::admin::{ListEntriesRequest, SummarizeRequest};
+use proto::admin::{ListEntriesRequest, ListEntriesResponse, SummarizeRequest};
+use std::sync::Arc;
 use types::GfsPath;
 
 /// Options for [`Files::list`] and [`Files::list_keys`].
@@ -31,6 +33,23 @@ pub struct Page {
     pub next: Option<String>,
 }
 
+/// A [`Page`] whose entries a later listing can reuse.
+#[derive(Clone, Debug)]
+pub struct SharedPage {
+    /// See [`Page::entries`].
+    pub entries: Arc<[Arc<Entry>]>,
+    /// See [`Page::next`].
+    pub next: Option<String>,
+    digest: Option<Bytes>,
+}
+
+impl SharedPage {
+    /// Returns whether the master can recognize this page, so that keeping it may save a later listing work.
+    pub fn is_reusable(&self) -> bool {
+        self.digest.is_some()
+    }
+}
+
 /// The size of a tree.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Summary {
@@ -46,6 +65,25 @@ impl Files {
     /// Lists one page of a directory in byte order of names. Errors: `NotDirectory` for a file.
     pub async fn list(&self, directory: &GfsPath, options: &List) -> Result<Page> {
         self.page(directory, self.list_request(directory, options, Order::Names)).await
+    }
+
+    /// Like [`Files::list`], but shares the entries of `known` if they are still those of the page. The master then
+    /// does not send them.
+    #[doc(hidden)]
+    pub async fn list_again(
+        &self,
+        directory: &GfsPath,
+        options: &List,
+        known: Option<&SharedPage>,
+    ) -> Result<SharedPage> {
+        let mut request = self.list_request(directory, options, Order::Names);
+        request.known_digest = Some(known.and_then(|known| known.digest.clone()).unwrap_or_default());
+        let ListEntriesResponse { entries, next, digest, .. } = self.call_list(directory, request).await?;
+        let entries = match known.filter(|known| digest.is_some() && known.digest == digest) {
+            Some(known) => Arc::clone(&known.entries),
+            None => entries.into_iter().map(|entry| Entry::from_wire(entry).map(Arc::new)).collect::<Result<_>>()?,
+        };
+        Ok(SharedPage { entries, next, digest })
     }
 
     /// Lists one page in S3's key order. Keys are paths relative to `root`, and a directory's key ends in `/`.
@@ -105,9 +143,14 @@ impl Files {
     }
 
     async fn page(&self, path: &GfsPath, request: ListEntriesRequest) -> Result<Page> {
-        let page = self.fs.shared.master.call("list", path.as_str(), request).await?;
-        FileError::check("list", path.as_str(), page.failure)?;
+        let page = self.call_list(path, request).await?;
         Ok(Page { entries: page.entries.into_iter().map(Entry::from_wire).collect::<Result<_>>()?, next: page.next })
+    }
+
+    async fn call_list(&self, path: &GfsPath, request: ListEntriesRequest) -> Result<ListEntriesResponse> {
+        let mut response = self.fs.shared.master.call("list", path.as_str(), request).await?;
+        FileError::check("list", path.as_str(), response.failure.take())?;
+        Ok(response)
     }
 }
 

@@ -8,11 +8,13 @@ mod files;
 
 pub(super) use blocks::BlockRun;
 
+use crate::files::Entry;
 use crate::status::BlockStatus;
 use crate::{FileStatus, FileSystem, transport};
 use files::FileOrder;
 use futures::future::join_all;
 use parking_lot::Mutex;
+use std::borrow::Borrow;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -32,8 +34,8 @@ pub(crate) struct Hints {
 impl FileSystem {
     /// Remembers the small files in a page of a listing for [`FileSystem::record_open`]. Pages may overlap.
     #[doc(hidden)]
-    pub fn record_page(&self, directory: &GfsPath, page: &[crate::files::Entry], is_first: bool) {
-        let files: Vec<_> = page.iter().map(|entry| self.seen_from_zone(&entry.status)).collect();
+    pub fn record_page(&self, directory: &GfsPath, page: &[impl Borrow<Entry>], is_first: bool) {
+        let files: Vec<_> = page.iter().map(|entry| self.seen_from_zone(&entry.borrow().status)).collect();
         self.shared.hints.files.record_page(directory, files.iter().map(AsRef::as_ref), is_first);
     }
 

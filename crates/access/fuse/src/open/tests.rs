@@ -8,17 +8,18 @@ mod world;
 use super::CONFIRMATION_INTERVAL;
 use futures::FutureExt;
 use futures::future::{LocalBoxFuture, join_all};
-use mount::{Mount, OpenFile, pause};
+use mount::{Cost, Mount, OpenFile, pause};
 use std::cell::Cell;
 use std::task::{Context, Waker};
 use std::time::{Duration, Instant};
 use testkit::TestRng;
 use world::{Failure, PAGE_BYTES, Purpose, World, version_of};
 
+const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 /// `strict`, two durations, and `never`.
 const FRESHNESS: [Option<Duration>; 4] = [Some(Duration::ZERO), Some(Duration::from_secs(3)), Some(MINUTE), None];
-const PROGRAMS: usize = 3;
+const PROGRAMS: u32 = 3;
 const OPENS_PER_PROGRAM: usize = 12;
 const SMALL_PAGES: u64 = 2;
 const LARGE_PAGES: u64 = 4;
@@ -31,9 +32,10 @@ fn a_reader_gets_one_whole_version() {
         let freshness = *rng.pick(&FRESHNESS);
         let trust = *rng.pick(&[Duration::ZERO, Duration::from_secs(5)]);
         let pages = *rng.pick(&[SMALL_PAGES, LARGE_PAGES]);
-        let mount = Mount::new(World::new(rng, freshness, pages), trust);
+        let entry_timeout = *rng.pick(&[Duration::ZERO, SECOND, MINUTE]);
+        let mount = Mount::new(World::new(rng, freshness, pages), trust, entry_timeout);
         let mut programs: Vec<LocalBoxFuture<()>> =
-            (0..PROGRAMS).map(|_| run_program(&mount, seed, &stale_reads).boxed_local()).collect();
+            (0..PROGRAMS).map(|thread| run_program(&mount, thread, seed, &stale_reads).boxed_local()).collect();
         while !programs.is_empty() {
             disturb(&mount);
             let index = mount.world.borrow_mut().rng.below(programs.len());
@@ -63,15 +65,25 @@ fn disturb(mount: &Mount) {
             let is_down = world.rng.one_in(4);
             world.set_store_down(is_down);
         }
+        25..28 => mount.expects_open.set(!world.rng.one_in(3)),
         _ => {}
     }
 }
 
-async fn run_program(mount: &Mount, seed: u64, stale_reads: &Cell<u64>) {
+async fn run_program(mount: &Mount, thread: u32, seed: u64, stale_reads: &Cell<u64>) {
     for _ in 0..OPENS_PER_PROGRAM {
         let is_writable = mount.world.borrow_mut().rng.one_in(8);
+        let stats_first = mount.world.borrow_mut().rng.one_in(3);
+        if stats_first {
+            mount.find(thread).await.unwrap();
+            pause().await;
+        }
         let began = mount.now();
-        let file = mount.open(is_writable).await.unwrap_or_else(|errno| panic!("seed {seed}: {errno:?}"));
+        let known = mount.world.borrow().known;
+        let file = mount.open(thread, is_writable).await.unwrap_or_else(|errno| panic!("seed {seed}: {errno:?}"));
+        if mount.trust.is_zero() {
+            assert!(version_of(&file.entry) >= known, "seed {seed}: the master knew a later version before the open");
+        }
         check_version(mount, &file, began, is_writable, seed);
         let pages = mount.world.borrow_mut().any_length().min(file.entry.status.length / PAGE_BYTES);
         for page in 0..pages {
@@ -104,18 +116,18 @@ fn check_version(mount: &Mount, file: &OpenFile, began: Instant, is_writable: bo
 }
 
 fn quiet_mount(pages: u64, trust: Duration) -> Mount {
-    Mount::new(World::new(TestRng::new(0), Some(MINUTE), pages), trust)
+    Mount::new(World::new(TestRng::new(0), Some(MINUTE), pages), trust, MINUTE)
 }
 
 /// Opens the file in several threads at once. Each reads its first `pages`. Returns the store's requests.
 fn read_together(mount: &Mount, pages: u64) -> Vec<Purpose> {
-    let read = async || {
-        let file = mount.open(false).await.unwrap();
+    let read = async |thread| {
+        let file = mount.open(thread, false).await.unwrap();
         for page in 0..pages {
             assert_eq!(mount.read(&file, page), Ok(mount.world.borrow().current()));
         }
     };
-    let mut readers = join_all((0..PROGRAMS).map(|_| read()));
+    let mut readers = join_all((0..PROGRAMS).map(read));
     while readers.poll_unpin(&mut Context::from_waker(Waker::noop())).is_pending() {}
     std::mem::take(&mut mount.world.borrow_mut().requests)
 }
@@ -124,6 +136,32 @@ fn wait_an_interval(mount: &Mount) {
     let mut world = mount.world.borrow_mut();
     world.heartbeat();
     world.advance(CONFIRMATION_INTERVAL);
+}
+
+/// Opens a file five times in one thread, with an entry timeout of a second. Returns the cost of each `open`.
+fn costs_of_opens_every(interval: Duration) -> [Cost; 5] {
+    let mount = Mount::new(World::new(TestRng::new(0), Some(MINUTE), SMALL_PAGES), Duration::ZERO, SECOND);
+    std::array::from_fn(|_| {
+        let mut open = mount.open(0, false).boxed_local();
+        while open.poll_unpin(&mut Context::from_waker(Waker::noop())).map(Result::unwrap).is_pending() {}
+        mount.world.borrow_mut().advance(interval);
+        mount.cost.take()
+    })
+}
+
+/// The cost of an `open` that relies on its own lookup.
+const SAME_CALL: Cost = Cost { kernel_lookups: 1, master_calls: 1 };
+
+#[test]
+fn a_file_that_is_opened_again_soon_needs_no_lookup_and_is_checked_each_time() {
+    let caching = Cost { kernel_lookups: 1, master_calls: 2 };
+    let cached = Cost { kernel_lookups: 0, master_calls: 1 };
+    assert_eq!(costs_of_opens_every(SECOND / 10), [SAME_CALL, caching, cached, cached, cached]);
+}
+
+#[test]
+fn opens_that_are_a_second_apart_cost_one_call_each() {
+    assert_eq!(costs_of_opens_every(SECOND), [SAME_CALL; 5]);
 }
 
 #[test]

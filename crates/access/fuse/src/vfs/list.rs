@@ -5,7 +5,7 @@
 //! entry instead of asking the master.
 
 use super::{Attributes, Vfs};
-use crate::error::{Result, errno};
+use crate::error::Result;
 use crate::handle::Handle;
 use crate::node::{Node, copy_missing_locations};
 use crate::options::DEFAULT_TIMEOUT;
@@ -169,16 +169,17 @@ impl Vfs {
         let mut options = List { after, limit: PAGE_ENTRIES, locations, ..List::default() };
         // A directory rarely moves, so its path is verified while it is listed.
         let files = handle.fs.files();
-        let (path, page) = tokio::join!(Box::pin(self.locate(&handle.fs, &handle.node)), files.list(&known, &options));
+        let listed = self.known_pages.list(&files, &known, &options);
+        let (path, page) = tokio::join!(Box::pin(self.locate(&handle.fs, &handle.node)), listed);
         let path = path?;
-        let mut page = if path == known { page } else { files.list(&path, &options).await }.map_err(errno)?;
+        let mut page = if path == known { page } else { self.known_pages.list(&files, &path, &options).await }?;
         if !locations && page.entries.iter().any(|entry| !entry.status.folder && self.needs_locations(entry)) {
             options.locations = true;
-            page = files.list(&path, &options).await.map_err(errno)?;
+            page = self.known_pages.list(&files, &path, &options).await?;
         }
         handle.fs.record_page(&path, &page.entries, options.after.is_none());
         Ok(Page {
-            entries: page.entries.into_iter().map(Arc::new).collect(),
+            entries: page.entries.iter().cloned().collect(),
             next: page.next,
             requested,
             received: Instant::now(),

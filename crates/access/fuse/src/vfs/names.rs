@@ -72,13 +72,15 @@ impl Vfs {
                 let mut state = node.state.lock();
                 // A node that only the previous daemon knew starts with stale pages.
                 let may_be_bound = was_known || state.has_stale_pages;
-                if may_be_bound {
-                    attributes.attr_ttl = Duration::ZERO;
-                }
-                attributes.entry_ttl = Duration::ZERO;
                 let awaits_check = may_be_bound && self.config.options.default_permissions;
                 let stage = if awaits_check { Stage::AwaitsCheck } else { Stage::AwaitsOpen };
-                state.opener = Some(Opener { thread: caller.pid, stage });
+                let cached_for = attributes.entry_ttl.min(self.config.options.attr_timeout(&entry));
+                if state.expect_open(Opener { thread: caller.pid, stage }, Instant::now(), cached_for) {
+                    attributes.entry_ttl = Duration::ZERO;
+                    if may_be_bound {
+                        attributes.attr_ttl = Duration::ZERO;
+                    }
+                }
             }
         }
         Ok(attributes)

@@ -7,7 +7,7 @@ use crate::error::{Result, errno};
 use crate::handle::Handle;
 use crate::node::{Content, Link, Node, is_regular};
 use crate::open::{Attempt, continues_with};
-use crate::opener::Opener;
+use crate::opener::SAME_CALL_WITHIN;
 use crate::process::Caller;
 use crate::recovery::record::HandleRecord;
 use client::files::{Change, Entry, Lookup, Time};
@@ -20,8 +20,6 @@ use types::Right;
 
 /// The open flag with which the kernel loads a program.
 const FMODE_EXEC: i32 = 0x20;
-/// How old a lookup may be for an `open` to count as the same system call. Some calls send nothing but a lookup.
-const SAME_CALL_WITHIN: Duration = Duration::from_millis(500);
 /// An `open` that allows a shared mapping copies a file of up to this length to the spool, and waits this long for it.
 const BASE_AT_OPEN_BYTES_MAX: u64 = 64 << 20;
 const BASE_AT_OPEN_WAIT: Duration = Duration::from_secs(5);
@@ -158,6 +156,7 @@ impl Vfs {
             self.guard.record_open(Some(self.process_of(caller)), &entry);
         }
         self.open_predictor.note_open(caller, &entry.status.path);
+        node.state.lock().opened = Some(Instant::now());
         if !self.config.options.passthrough {
             let handle = self.add_handle(caller, node, flags, false);
             *handle.preread.lock() = preread;
@@ -348,7 +347,7 @@ impl Vfs {
             return false;
         }
         let mut state = node.state.lock();
-        let is_same_call = state.opener.take_if(|opener| opener.thread == caller.pid).is_some_and(Opener::awaits_open);
+        let is_same_call = state.take_opener(caller.pid);
         let cached_for = options.attr_timeout(&state.entry);
         if options.nocto && !state.valid_for(cached_for).is_zero() {
             return true;

@@ -5,6 +5,7 @@ use crate::error::Result;
 use crate::node::{Link, Node};
 use crate::nodes::Nodes;
 use crate::open::{Attempt, CONFIRMATION_INTERVAL, Confirmations, Host, Opening, Response, Source, continues_with};
+use crate::opener::{Opener, SAME_CALL_WITHIN, Stage};
 use client::files::Entry;
 use fuser::{Errno, INodeNo};
 use std::cell::{Cell, RefCell};
@@ -19,14 +20,31 @@ pub struct Mount {
     /// How long an `open` trusts a node's entry, as with `nocto` or in a read-only namespace.
     pub trust: Duration,
     pub has_memory: Cell<bool>,
+    /// Whether the daemon takes a lookup for the start of an `open`. It may be wrong either way.
+    pub expects_open: Cell<bool>,
+    pub cost: RefCell<Cost>,
+    entry_timeout: Duration,
     nodes: Nodes,
     confirmations: Confirmations,
-    /// The node that the kernel has cached for the file's name.
-    name: Cell<Option<INodeNo>>,
+    name: Cell<Option<CachedName>>,
     /// The version of each page in the kernel's cache.
     pages: RefCell<BTreeMap<INodeNo, BTreeMap<u64, VersionId>>>,
     /// When an `open` for reading last asked for the confirmation of each node's version.
     asked: RefCell<HashMap<(INodeNo, VersionId), Instant>>,
+}
+
+/// The kernel's entry for the file's name.
+#[derive(Clone, Copy)]
+struct CachedName {
+    id: INodeNo,
+    expires: Instant,
+}
+
+/// The requests that finding and checking the file has taken. Confirmations do not count.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct Cost {
+    pub kernel_lookups: u32,
+    pub master_calls: u32,
 }
 
 pub struct OpenFile {
@@ -45,11 +63,14 @@ pub async fn pause() {
 }
 
 impl Mount {
-    pub fn new(world: World, trust: Duration) -> Mount {
+    pub fn new(world: World, trust: Duration, entry_timeout: Duration) -> Mount {
         Mount {
             world: RefCell::new(world),
             trust,
             has_memory: Cell::new(true),
+            expects_open: Cell::new(true),
+            cost: RefCell::default(),
+            entry_timeout,
             nodes: Nodes::new(ROOT.clone(), usize::MAX, 0),
             confirmations: Confirmations::default(),
             name: Cell::new(None),
@@ -78,7 +99,7 @@ impl Mount {
     /// Drops the named node with its pages, if nothing refers to it.
     pub fn forget_node(&self) {
         let is_unused = |id: &INodeNo| self.nodes.get(*id).is_ok_and(|node| Arc::strong_count(&node) == 2);
-        if let Some(id) = self.name.get().filter(is_unused) {
+        if let Some(id) = self.name.get().map(|name| name.id).filter(is_unused) {
             self.nodes.forget(id, u64::MAX);
             self.pages.borrow_mut().remove(&id);
             self.expire_name();
@@ -86,33 +107,55 @@ impl Mount {
     }
 
     /// The system call.
-    pub async fn open(&self, is_writable: bool) -> Result<OpenFile> {
-        let node = match self.name.get() {
-            Some(id) => self.nodes.get(id)?,
-            None => self.look_up().await,
-        };
-        match self.open_node(node, is_writable, Attempt::First).await {
-            Err(Errno::ESTALE) => self.open_node(self.look_up().await, is_writable, Attempt::Retry).await,
+    pub async fn open(&self, thread: u32, is_writable: bool) -> Result<OpenFile> {
+        let node = self.find(thread).await?;
+        match self.open_node(thread, node, is_writable, Attempt::First).await {
+            Err(Errno::ESTALE) => self.open_node(thread, self.look_up(thread).await, is_writable, Attempt::Retry).await,
             opened => opened,
         }
     }
 
-    async fn look_up(&self) -> Arc<Node> {
+    /// Resolves the path, which is all that `stat` does.
+    pub async fn find(&self, thread: u32) -> Result<Arc<Node>> {
+        match self.name.get().filter(|name| self.now() < name.expires) {
+            Some(name) => self.nodes.get(name.id),
+            None => Ok(self.look_up(thread).await),
+        }
+    }
+
+    async fn look_up(&self, thread: u32) -> Arc<Node> {
+        self.cost.borrow_mut().kernel_lookups += 1;
         let requested = self.now();
-        pause().await;
-        let entry = self.world.borrow_mut().look_up();
-        let node = self.nodes.remember(INodeNo::ROOT, entry, requested);
-        self.name.set(Some(node.id));
+        let node = self.nodes.remember(INodeNo::ROOT, self.ask_master().await, requested);
+        self.reply_to_lookup(thread, &node);
         pause().await;
         node
     }
 
-    async fn open_node(&self, node: Arc<Node>, is_writable: bool, attempt: Attempt) -> Result<OpenFile> {
+    fn reply_to_lookup(&self, thread: u32, node: &Node) {
+        let now = self.now();
+        let mut state = node.state.lock();
+        state.opener = None;
+        let opener = Opener { thread, stage: Stage::AwaitsOpen };
+        let expects_open = self.expects_open.get() && self.trust.is_zero();
+        let is_uncached = expects_open && state.expect_open(opener, now, self.entry_timeout);
+        let expires = if is_uncached { now } else { now + self.entry_timeout };
+        self.name.set(Some(CachedName { id: node.id, expires }));
+    }
+
+    async fn ask_master(&self) -> Arc<Entry> {
+        self.cost.borrow_mut().master_calls += 1;
+        pause().await;
+        self.world.borrow_mut().look_up()
+    }
+
+    async fn open_node(&self, thread: u32, node: Arc<Node>, is_writable: bool, attempt: Attempt) -> Result<OpenFile> {
         let requested = self.now();
-        let is_trusted = node.link() == Link::Current && requested < node.state.lock().fetched + self.trust;
+        let is_same_call = !is_writable && node.state.lock().take_opener(thread);
+        let trust = if is_same_call { SAME_CALL_WITHIN } else { self.trust };
+        let is_trusted = node.link() == Link::Current && requested < node.state.lock().fetched + trust;
         if is_writable || !is_trusted {
-            pause().await;
-            let entry = self.world.borrow_mut().look_up();
+            let entry = self.ask_master().await;
             if !continues_with(&node, &entry, requested, false) && attempt == Attempt::First {
                 return Err(Errno::ESTALE);
             }
@@ -122,6 +165,7 @@ impl Mount {
         let mut preread = None;
         if !is_writable {
             preread = opening.confirm_for_reading().await?;
+            node.state.lock().opened = Some(self.now());
         } else if opening.is_due_for_writing() {
             opening.confirm_for_writing().await?;
         }

@@ -61,7 +61,7 @@ pub struct World {
     /// `None` stands for `never`.
     pub freshness: Option<Duration>,
     /// The version that the master knows, and when it last checked that.
-    known: VersionId,
+    pub known: VersionId,
     checked: Instant,
 }
 

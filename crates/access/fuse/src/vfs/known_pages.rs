@@ -1,0 +1,40 @@
+//! Keeps the latest pages of listings, so that the master need not send an unchanged one again.
+//!
+//! The master confirms a page before each use, with the caller's permissions. Nothing here is ever invalidated, and all
+//! users share the pages.
+
+use crate::error::{Result, errno};
+use crate::nodes::estimate_bytes;
+use client::files::{Files, List, SharedPage};
+use parking_lot::Mutex;
+use types::{GfsPath, RecentMap};
+
+/// A larger page is not kept. A full page of small files has about two thirds of this size.
+const PAGE_BYTES_MAX: usize = 512 << 10;
+
+pub(super) struct KnownPages(Mutex<RecentMap<Position, SharedPage>>);
+
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct Position {
+    directory: GfsPath,
+    after: Option<String>,
+}
+
+impl KnownPages {
+    pub fn new(limit_bytes: usize) -> KnownPages {
+        // The map holds up to two generations.
+        KnownPages(Mutex::new(RecentMap::new(limit_bytes / PAGE_BYTES_MAX / 2)))
+    }
+
+    /// Returns the current page, with one call to the master.
+    pub async fn list(&self, files: &Files, directory: &GfsPath, options: &List) -> Result<SharedPage> {
+        let position = Position { directory: directory.clone(), after: options.after.clone() };
+        let known = self.0.lock().get(&position);
+        let page = files.list_again(directory, options, known.as_ref()).await.map_err(errno)?;
+        let bytes = || page.entries.iter().map(|entry| estimate_bytes(entry)).sum::<usize>();
+        if page.is_reusable() && bytes() <= PAGE_BYTES_MAX {
+            self.0.lock().insert(position, page.clone());
+        }
+        Ok(page)
+    }
+}
