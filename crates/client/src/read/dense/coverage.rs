@@ -89,6 +89,16 @@ impl Coverage {
         [position..end, start..position]
     }
 
+    /// Like [`Coverage::reach`], but returns all of the file.
+    pub fn whole_file(&self) -> [Range<u64>; 2] {
+        [self.position..u64::MAX, 0..self.position]
+    }
+
+    /// Returns the number of distinct bytes that have been read below `offset`.
+    pub fn read_bytes_before(&self, offset: u64) -> u64 {
+        self.extents.range(..offset).map(|(start, end)| offset.min(*end) - start).sum()
+    }
+
     /// Returns the number of distinct bytes that have been read.
     pub fn read_bytes(&self) -> u64 {
         self.read_bytes

@@ -6,6 +6,7 @@
 
 use super::FileState;
 use super::coverage::Coverage;
+use super::early::EarlyStart;
 use crate::read::Generation;
 use crate::read::plan::BlockRange;
 use crate::read::selector::Selector;
@@ -16,6 +17,7 @@ use parking_lot::Mutex;
 use proto::admin::PrefetchRequest;
 use proto::admin::worker_admin_client::WorkerAdminClient;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::time::timeout;
@@ -47,7 +49,7 @@ struct Pending {
 pub(super) fn run(state: Arc<FileState>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let file = &state.generation;
-        if may_be_columnar(file).await {
+        if !wait_for_start(&state).await {
             return;
         }
         tracing::debug!(path = %file.status.path, "prefetching a densely read file");
@@ -63,7 +65,7 @@ pub(super) fn run(state: Arc<FileState>) -> BoxFuture<'static, ()> {
                 state.is_prefetching.store(true, Ordering::Relaxed);
             }
             for _ in calls.len()..calls_max {
-                let Some(part) = pending.take_next(&state.coverage.lock()) else { break };
+                let Some(part) = take_next(&state, &mut pending) else { break };
                 calls.push(request(&state, part, &declined));
             }
             tokio::select! {
@@ -76,6 +78,27 @@ pub(super) fn run(state: Arc<FileState>) -> BoxFuture<'static, ()> {
             }
         }
     })
+}
+
+/// Waits until the reads justify a prefetch. Returns false if the file's format rules one out.
+async fn wait_for_start(state: &FileState) -> bool {
+    let early = EarlyStart::of(&state.generation).await;
+    let is_early_start_due = || early.as_ref().is_some_and(|early| early.is_due(&state.coverage.lock()));
+    while !state.is_dense() && !is_early_start_due() {
+        state.coverage_changed.notified().await;
+    }
+    early.is_some() || !may_be_columnar(&state.generation).await
+}
+
+/// Removes the next range to request, if the reads so far allow one.
+fn take_next(state: &FileState, pending: &mut Pending) -> Option<BlockRange> {
+    // `is_dense` changes under this lock, so an allowance that has been restored is not spent here.
+    let coverage = state.coverage.lock();
+    if state.is_dense() {
+        return pending.take_earned(&coverage);
+    }
+    let is_allowed = !pending.ranges.is_empty() && state.allowances().spend(state.generation.status.file, RANGE_BYTES);
+    if is_allowed { pending.take_first(coverage.whole_file()) } else { None }
 }
 
 /// Returns true unless the file's last bytes rule out a columnar format.
@@ -140,11 +163,16 @@ impl Pending {
     }
 
     /// Removes the most urgent range, if the reads so far justify another one.
-    fn take_next(&mut self, coverage: &Coverage) -> Option<BlockRange> {
+    fn take_earned(&mut self, coverage: &Coverage) -> Option<BlockRange> {
         if self.requested_bytes >= coverage.earned_bytes() {
             return None;
         }
-        let (&key, &part) = coverage.reach().into_iter().find_map(|region| self.ranges.range(region).next())?;
+        self.take_first(coverage.reach())
+    }
+
+    /// Removes the first range of the first region that has one.
+    fn take_first(&mut self, regions: [Range<u64>; 2]) -> Option<BlockRange> {
+        let (&key, &part) = regions.into_iter().find_map(|region| self.ranges.range(region).next())?;
         self.ranges.remove(&key);
         self.requested_bytes += part.length;
         Some(part)
@@ -171,7 +199,7 @@ mod tests {
         for mib in [900, 130] {
             coverage.record(&(mib * MIB..(mib + 4) * MIB), &mut Visits::default());
         }
-        let taken = Vec::from_iter(std::iter::from_fn(|| pending.take_next(&coverage)));
+        let taken = Vec::from_iter(std::iter::from_fn(|| pending.take_earned(&coverage)));
         assert_eq!((taken[0].index, taken[0].offset), (2, 4 * MIB));
         assert_eq!(taken.iter().map(|part| part.length).sum::<u64>(), 128 * MIB);
     }
