@@ -12,6 +12,7 @@ mod cmd;
 mod logging;
 mod output;
 mod progress;
+mod secrets;
 mod settings;
 
 use clap::Parser;
@@ -27,6 +28,11 @@ fn main() -> ExitCode {
         Err(error) => {
             if let Some(explanation) = cmd::equivalents::explain(&error) {
                 eprintln!("goosefs: {explanation}");
+                return ExitCode::from(EXIT_USAGE);
+            }
+            let message = error.to_string();
+            if secrets::hide(&message) != message {
+                eprint!("{message}");
                 return ExitCode::from(EXIT_USAGE);
             }
             // clap also returns `--help` and `--version` as errors, which are not failures. A failure to print cannot

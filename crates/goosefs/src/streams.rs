@@ -70,9 +70,11 @@ pub fn write_output(text: Arguments<'_>) {
     }
 }
 
+/// Hides the secrets of the command line.
 pub fn write_error(text: Arguments<'_>) {
+    let text = crate::secrets::hide(&text.to_string());
     // There is no other place to report a failure.
-    TextStream { stream: io::stderr(), is_terminal: io::stderr().is_terminal() }.write_fmt(text).ok();
+    TextStream { stream: io::stderr(), is_terminal: io::stderr().is_terminal() }.write_all(text.as_bytes()).ok();
 }
 
 /// Keeps lost output from changing the exit status. A server's output is only a notice.

@@ -234,8 +234,21 @@ fn normalize_path(text: &str, path: &str) -> Result<String, UfsError> {
 }
 
 fn invalid_uri(text: &str, reason: &str) -> UfsError {
-    let shown = text.chars().take(200).collect::<String>().escape_debug().to_string();
+    let shown = without_credential(text).chars().take(200).collect::<String>().escape_debug().to_string();
     UfsError::new(Verb::Open, shown, None, Failure::BadSetting { words: reason.to_owned() })
+}
+
+/// Omits a query, and a user with a password. A password with a slash makes an address invalid for another reason.
+fn without_credential(text: &str) -> String {
+    let (scheme, rest) = text.split_at(text.find("://").map_or(0, |at| at + "://".len()));
+    let address = match rest.rsplit_once('@') {
+        Some((user, host)) if user.contains(':') => format!("{scheme}***@{host}"),
+        _ => text.to_owned(),
+    };
+    match address.split_once('?') {
+        Some((before_query, _)) => format!("{before_query}?***"),
+        None => address,
+    }
 }
 
 impl fmt::Display for StoreUri {
@@ -285,6 +298,10 @@ mod tests {
         let error = StoreUri::parse("s3://AKIAX:topsecret@bucket/p").expect_err("refused").to_string();
         assert!(error.contains("secret property"), "{error}");
         assert!(!error.contains("AKIAX") && !error.contains("topsecret"), "{error}");
+        for address in ["s3://AKIAX:topsecret/1@bucket", "AKIAX:topsecret@bucket", "https://host/c?sig=topsecret"] {
+            let error = StoreUri::parse(address).expect_err("refused").to_string();
+            assert!(!error.contains("topsecret"), "{error}");
+        }
     }
 
     #[test]
