@@ -32,6 +32,8 @@ pub(crate) const MOUNT_POINT_VARIABLE: &str = "_GOOSEFS_FUSE_MOUNT_POINT";
 pub(crate) const CONTROL_VARIABLE: &str = "_GOOSEFS_FUSE_CONTROL";
 /// Set for a mount's first daemon, which reports problems instead of working around them.
 pub(crate) const FIRST_START_VARIABLE: &str = "_GOOSEFS_FUSE_FIRST_START";
+/// Set for a first daemon that must leave the terminal's session before it serves.
+pub(crate) const DETACH_VARIABLE: &str = "_GOOSEFS_FUSE_DETACH";
 
 /// How long a handover holds back new requests for the running ones to finish.
 const DRAIN_TIME: Duration = Duration::from_millis(250);
@@ -87,6 +89,9 @@ pub async fn serve(mut config: Config, security: Security) -> Result<(), Error> 
         // The first files must be held by the session too. Without one, only locks fail.
         Box::pin(vfs.current_session()).await.ok();
     }
+    if env::var_os(DETACH_VARIABLE).is_some() {
+        nix::unistd::setsid().map_err(|errno| system(errno.into()))?;
+    }
     nix::unistd::dup2_stderr(io::stdout()).map_err(|errno| system(errno.into()))?;
     if !vfs.kernel.can_resend() {
         tracing::info!("this kernel cannot resend requests, so those that a crash of the daemon interrupts get EIO");
@@ -115,6 +120,7 @@ pub async fn serve(mut config: Config, security: Security) -> Result<(), Error> 
     outcome.map_err(system)?;
     tasks.shutdown().await;
     channel.send(Message::Ended(vfs.final_lost_writes())).ok();
+    vfs.records.unsaved.remove();
     vfs.close_session().await;
     Ok(())
 }
@@ -139,6 +145,10 @@ fn take_over(
     vfs.restore(&mut kept)?;
     if let Some(identity) = identity {
         vfs.set_identity(identity);
+    }
+    let record_path = crate::Mounted::at_resolved(vfs.config.mount_point.clone()).ok().and_then(|it| it.record_path());
+    if let Err(error) = vfs.records.unsaved.attach(record_path.as_deref(), &mut kept, channel) {
+        tracing::info!(%error, "if this mount dies, its unmount cannot report lost writes");
     }
     kept.into_keys().try_for_each(|unused| channel.send(Message::Close(unused)))?;
     let kernel = Kernel::new(vfs.clone());

@@ -2,6 +2,7 @@
 
 use crate::Error;
 use crate::origin::{ORIGIN_XATTR, Origin};
+use crate::recovery::unsaved;
 use crate::statistics::{STATE_XATTR, STATISTICS_XATTR, Statistics};
 use crate::supervisor::control::{Watch, request_restart};
 use nix::errno::Errno;
@@ -162,9 +163,21 @@ impl Mounted {
     }
 
     /// Returns the losses since the mount was made, if the daemon responds and is of release 0.4.0 or later.
+    ///
+    /// For a mount that has died, they come from its record, and include the changes of the files that were open.
     pub fn lost_writes(&self) -> Option<LostWrites> {
-        let value = self.read_attribute(LOST_WRITES_XATTR).ok()?;
-        LostWrites::parse(str::from_utf8(&value).ok()?)
+        match self.read_attribute(LOST_WRITES_XATTR) {
+            Ok(value) => LostWrites::parse(str::from_utf8(&value).ok()?),
+            Err(rustix::io::Errno::NOTCONN | rustix::io::Errno::CONNABORTED) => {
+                unsaved::read(&self.record_path()?, self.uid?)
+            }
+            Err(_) => None,
+        }
+    }
+
+    /// Returns the place of the record of unsaved writes. Only the mount table is left to find that of a dead mount.
+    pub(crate) fn record_path(&self) -> Option<PathBuf> {
+        Some(format!("/dev/shm/goosefs-unsaved-{}-{}", self.uid?, self.device).into())
     }
 
     /// Asks the supervisor to report the end of the mount. Returns `None` if it cannot.
@@ -246,7 +259,12 @@ impl Mounted {
 
     /// Unmounts at once. For root, this also fails all requests on open files.
     pub fn force_unmount(&self) -> Result<(), Error> {
-        self.try_unmount(MntFlags::MNT_FORCE | MntFlags::MNT_DETACH, "-uz")
+        self.try_unmount(MntFlags::MNT_FORCE | MntFlags::MNT_DETACH, "-uz")?;
+        // A daemon that has died cannot remove it.
+        if let Some(record) = self.record_path() {
+            fs::remove_file(record).ok();
+        }
+        Ok(())
     }
 
     /// Sets the kernel's readahead for this mount, if the process is privileged.

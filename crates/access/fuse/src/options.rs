@@ -12,7 +12,9 @@ use types::Mode;
 /// Options that are meant for mount(8), or that ask for the mount's only behaviour. `mount.fuse3` adds `dev` and
 /// `suid` by itself, but a mount is always `nodev,nosuid`.
 const WITHOUT_EFFECT: &str = "defaults auto noauto user users nouser nofail _netdev atime noatime relatime nodiratime \
-                              dev nodev suid nosuid async dirsync kernel_cache auto_cache big_writes nonempty";
+                              norelatime diratime strictatime nostrictatime lazytime nolazytime iversion noiversion \
+                              owner group silent loud nomand dev nodev suid nosuid async dirsync kernel_cache \
+                              auto_cache big_writes nonempty";
 
 pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -57,12 +59,15 @@ impl FromStr for Options {
 
     fn from_str(text: &str) -> Result<Options, Error> {
         let mut options = Options { max_readahead: REQUEST_BYTES, ..Options::default() };
-        for option in text.split(',').map(str::trim).filter(|option| !option.is_empty() && !option.starts_with("x-")) {
+        let is_for_other_programs = |option: &str| option.starts_with("x-") || option.starts_with("X-");
+        for option in
+            text.split(',').map(str::trim).filter(|option| !option.is_empty() && !is_for_other_programs(option))
+        {
             let applied = match option.split_once('=') {
                 Some((name, value)) => options.set_value(name, value),
                 None => options.set_flag(option),
             };
-            applied.map_err(|problem| Error::Option { option: option.to_owned(), problem })?;
+            applied.map_err(|problem| Error::Option { option: shown(option, problem), problem })?;
         }
         if options.passthrough && !options.read_only {
             return Err(Error::Option { option: "passthrough".into(), problem: "needs a read-only mount; add ro" });
@@ -81,6 +86,14 @@ impl FromStr for Options {
 }
 
 const UNKNOWN: &str = "is not supported; `goosefs fuse mount --help` lists the options";
+
+/// Omits the value of an unknown option, which may be the key or password of another tool.
+fn shown(option: &str, problem: &str) -> String {
+    match option.split_once('=') {
+        Some((name, _)) if problem == UNKNOWN => format!("{name}=***"),
+        _ => option.to_owned(),
+    }
+}
 
 impl Options {
     fn set_flag(&mut self, name: &str) -> Result<(), &'static str> {
@@ -127,6 +140,8 @@ impl Options {
             "fsname" => self.settings.push(("goosefs.fuse.fs.name".into(), value.into())),
             // A libfuse tuning option that is common in GooseFS deployments.
             "max_idle_threads" => {}
+            // mount(8) adds the name of the account that has mounted a line with `user`.
+            "user" | "comment" => {}
             _ if name.starts_with("goosefs.") => self.settings.push((name.into(), value.into())),
             _ => return Err(UNKNOWN),
         }
@@ -135,6 +150,11 @@ impl Options {
 
     pub fn is_read_only(&self) -> bool {
         self.read_only
+    }
+
+    /// Returns the value of `uid=`.
+    pub fn uid(&self) -> Option<u32> {
+        self.uid
     }
 
     /// Returns how long an entry holds without any check.
@@ -221,17 +241,24 @@ mod tests {
     }
 
     #[test]
+    fn the_generic_options_of_mount_change_nothing() {
+        let options = "lazytime,strictatime,silent,user=ann,comment=a,X-mount.mkdir".parse::<Options>().unwrap();
+        assert_eq!(options, "".parse().unwrap());
+    }
+
+    #[test]
+    fn an_unknown_option_is_named_without_its_value() {
+        for name in ["ro", "secret_key", "pw"] {
+            let message = format!("{name}=hunter2").parse::<Options>().unwrap_err().to_string();
+            assert!(message.contains(&format!("{name}=")) && !message.contains("hunter2"), "{message}");
+        }
+    }
+
+    #[test]
     fn an_invalid_option_is_named() {
-        for option in [
-            "allow_others",
-            "attr_timeout=-1",
-            "entry_timeout=nan",
-            "max_read=1M",
-            "ro=1",
-            "uid=ann",
-            "umask=9",
-            "passthrough",
-        ] {
+        for option in
+            ["allow_others", "attr_timeout=-1", "entry_timeout=nan", "max_read=1M", "uid=ann", "umask=9", "passthrough"]
+        {
             assert!(option.parse::<Options>().unwrap_err().to_string().contains(option));
         }
     }

@@ -5,21 +5,23 @@
 
 mod log;
 pub(crate) mod record;
+pub(crate) mod unsaved;
 
 pub(crate) use log::{Change, Kind};
 
 use crate::channel::Channel;
-use crate::node::{Node, State};
+use crate::node::{Link, Node, State};
 use client::files::{Entry, SessionId};
 use log::Log;
 use prost::Message;
-use record::{AliasRecord, MountRecord, NodeRecord, NumberRecord};
+use record::{AliasRecord, EditRecord, LostWritesRecord, MountRecord, NodeRecord, NumberRecord};
 use std::collections::HashMap;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use types::OperationId;
+use unsaved::UnsavedWrites;
 
 /// The distance between the request ids that are recorded.
 pub(crate) const REQUEST_ID_STEP: u64 = 4096;
@@ -30,6 +32,7 @@ pub(crate) struct Records {
     mount_id: u128,
     last_request: AtomicU64,
     log: Log,
+    pub unsaved: UnsavedWrites,
 }
 
 impl Records {
@@ -48,8 +51,28 @@ impl Records {
         };
         log.write([Change::put(mount_kind, 0, &mount)]);
         let last_request = log.values::<NumberRecord>(Kind::LastRequest)?.pop().map_or(0, |(_, it)| it.low).into();
-        let records = Records { epoch: mount.epoch, mount_id: mount.id.unwrap_or_default().into(), last_request, log };
+        let mount_id = mount.id.unwrap_or_default().into();
+        let records = Records { epoch: mount.epoch, mount_id, last_request, log, unsaved: UnsavedWrites::default() };
+        records.restore_unsaved()?;
         Ok((records, Entry::from_bytes(&mount.root).map_err(io::Error::other)?))
+    }
+
+    fn restore_unsaved(&self) -> io::Result<()> {
+        if let Some(lost) = self.value(Kind::LostWrites, 0) {
+            self.unsaved.set_lost(&lost);
+        }
+        for (id, edit) in self.values::<EditRecord>(Kind::Edit)? {
+            let Some(node) = self.value::<NodeRecord>(Kind::Node, id) else { continue };
+            let entry = Entry::from_bytes(&node.entry).map_err(io::Error::other)?;
+            let is_changed = edit.dirty_length.is_some() && node.link() != Link::Unlinked;
+            self.unsaved.set_changed(id, &entry.status.path, is_changed);
+        }
+        Ok(())
+    }
+
+    pub fn save_lost_writes(&self, lost: &LostWritesRecord) {
+        self.write([Change::put(Kind::LostWrites, 0, lost)]);
+        self.unsaved.set_lost(lost);
     }
 
     /// Returns an operation id that every daemon derives for this request, and that leaves room for derived ids.
@@ -91,6 +114,8 @@ impl Records {
             changes.push(Change::delete(Kind::Edit, id));
         }
         if !changes.is_empty() {
+            let is_changed = state.handles > 0 && state.dirty.is_some() && state.link != Link::Unlinked;
+            self.unsaved.set_changed(id, &state.entry.status.path, is_changed);
             self.log.write(changes);
         }
     }

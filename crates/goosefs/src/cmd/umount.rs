@@ -36,7 +36,7 @@ pub fn run(args: &Args, settings: &Settings) -> CommandResult {
     let pid = mounted.supervisor().and_then(Pid::from_raw);
     let supervisor = pid.and_then(|pid| pidfd_open(pid, PidfdFlags::empty()).ok());
     let watch = pid.and_then(|_| mounted.watch());
-    let earlier_losses = pid.and_then(|_| mounted.lost_writes());
+    let earlier_losses = mounted.lost_writes();
     let unmounted = if args.force {
         mounted.force_unmount()
     } else {

@@ -2,7 +2,7 @@
 
 use crate::Error;
 use crate::channel::{AsyncChannel, Channel, Message};
-use crate::daemon::{CONTROL_VARIABLE, FIRST_START_VARIABLE, MOUNT_POINT_VARIABLE};
+use crate::daemon::{CONTROL_VARIABLE, DETACH_VARIABLE, FIRST_START_VARIABLE, MOUNT_POINT_VARIABLE};
 use crate::process::Status;
 use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
 use std::ffi::OsString;
@@ -28,6 +28,7 @@ pub struct Launch {
     directory: Option<PathBuf>,
     /// Set if another supervisor may take over, whose daemon must be the only one, or if this one runs the servers.
     pub(super) ends_with_supervisor: bool,
+    is_detached: bool,
 }
 
 impl Launch {
@@ -41,6 +42,7 @@ impl Launch {
             base_environment: None,
             directory: std::env::current_dir().ok(),
             ends_with_supervisor: false,
+            is_detached: false,
         }
     }
 
@@ -50,6 +52,12 @@ impl Launch {
         Launch { base_environment: Some(environment), ends_with_supervisor: true, ..self }
     }
 
+    /// Suits a supervisor that leaves its session once it has mounted. The first daemon is running by then, and cannot
+    /// follow it, so that one starts a session of its own.
+    pub fn detached(self) -> Launch {
+        Launch { is_detached: true, ..self }
+    }
+
     pub(super) fn prepare(&mut self, mount_point: &Path, control: &str) {
         self.environment = vec![(MOUNT_POINT_VARIABLE, mount_point.into()), (CONTROL_VARIABLE, control.into())];
         // Entering the mount would wait for the daemon that is being started.
@@ -57,7 +65,11 @@ impl Launch {
     }
 
     pub(super) fn spawn_first(&self) -> io::Result<Child> {
-        Child::spawn(self.command(&self.program)?.env(FIRST_START_VARIABLE, "1").stderr(Stdio::inherit()))
+        let mut command = self.command(&self.program)?;
+        if self.is_detached {
+            command.env(DETACH_VARIABLE, "1");
+        }
+        Child::spawn(command.env(FIRST_START_VARIABLE, "1").stderr(Stdio::inherit()))
     }
 
     pub(super) fn spawn(&self, program: &Path) -> io::Result<Child> {

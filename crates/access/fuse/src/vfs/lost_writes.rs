@@ -7,7 +7,6 @@ use super::Vfs;
 use crate::node::{Link, Node};
 use crate::process::Caller;
 use crate::recovery::record::LostWritesRecord;
-use crate::recovery::{Change, Kind};
 use fuser::{Errno, FileHandle};
 
 /// With a path and an errno's text, this much of a cause fits into the attribute that commands read.
@@ -21,7 +20,7 @@ impl Vfs {
         let cause = &cause[..cause.floor_char_boundary(CAUSE_BYTES_MAX)];
         let mut lost = self.lost_writes.lock();
         *lost = LostWritesRecord { count: lost.count + 1, last: format!("{path}: {error}, because {cause}") };
-        self.records.write([Change::put(Kind::LostWrites, 0, &*lost)]);
+        self.records.save_lost_writes(&lost);
     }
 
     /// Reports that pages of a mapping were refused. All refusals up to the file's next commit count as one.
