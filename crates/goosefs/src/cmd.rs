@@ -193,6 +193,8 @@ impl Cli {
             Command::Completions(args) => return completions::run(&args),
             Command::Version(args) => return version::run(&args),
             Command::Docs(args) => return docs::run(&args),
+            // SAFETY: no thread has been started yet.
+            Command::Mount(_) | Command::Fuse(fuse::Command::Mount(_)) => unsafe { mount::home::correct_variable() },
             _ => {}
         }
         let mut settings = Settings::load(&Inputs::of_process(self.define))?;

@@ -7,7 +7,11 @@ mod cache;
 mod certificates;
 mod cluster;
 pub mod flags;
+pub mod home;
+mod identity;
 mod mount_point;
+mod never_uploaded;
+mod private_files;
 mod private_settings;
 mod recovery;
 mod state;
@@ -21,11 +25,13 @@ use super::ns::{freshness, secret_file};
 use super::store_flags::StoreFlags;
 use super::{CommandResult, PathArg, parse_key_value, place};
 use crate::settings::{Settings, tls};
+use ::fuse::Options;
 use anyhow::{anyhow, ensure};
 use mount_point::MountPoint;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use types::FreshnessPolicy;
+use ufs::StoreUri;
 
 const HELP: &str = "Examples:
   goosefs mount s3://bucket/prefix ~/data
@@ -69,6 +75,9 @@ struct StoreArgs {
     /// Where to keep links, modes and metadata; no other host may use it at the same time (default: ~/.goosefs/mounts)
     #[arg(long, value_name = "DIR")]
     state_dir: Option<PathBuf>,
+    /// Mount without the links and modes that the previous mount at DIR still holds
+    #[arg(long)]
+    ignore_held_state: bool,
     /// The capacity of the cache (default: 10GB)
     #[arg(long, value_name = "SIZE", value_parser = cache::parse_size, alias = "vfs-cache-max-size")]
     cache_size: Option<u64>,
@@ -84,14 +93,27 @@ struct StoreArgs {
 
 pub fn run(args: &Args, settings: Settings) -> CommandResult {
     let uri = &args.uri;
-    ensure!(
-        uri.contains("://"),
-        "{uri:?} is not a URI; name the source first, as s3://BUCKET/PREFIX, file:///DIRECTORY or gfs:///PATH"
-    );
+    if !uri.contains("://") {
+        return Err(not_a_uri(uri, &args.directory));
+    }
     if !args.foreground && !background::is_this_process() {
         return background::spawn();
     }
     if place::is_cluster_uri(uri) { mount_cluster(args, settings) } else { cluster::run(args, &settings) }
+}
+
+/// Returns the error for a source without a scheme, such as the `BUCKET` or `BUCKET:/PREFIX` of s3fs.
+fn not_a_uri(source: &str, directory: &Path) -> anyhow::Error {
+    let (bucket, prefix) = source.split_once(":/").unwrap_or((source, ""));
+    let are_operands_swapped = directory.to_string_lossy().contains("://");
+    match StoreUri::parse(&format!("s3://{bucket}/{prefix}")) {
+        Ok(uri) if !are_operands_swapped && !bucket.starts_with('.') => {
+            anyhow!("the source is not a URI; if it is an S3 bucket, write {uri}")
+        }
+        _ => anyhow!(
+            "the source is not a URI; name the source first, as s3://BUCKET/PREFIX, file:///DIRECTORY or gfs:///PATH"
+        ),
+    }
 }
 
 /// Returns whether `settings` are those of a client of a private cluster.
@@ -105,10 +127,10 @@ fn mount_cluster(args: &Args, mut settings: Settings) -> CommandResult {
         "the options for a store do not apply to a cluster, which has its own cache and credentials; see `goosefs ns`"
     );
     let path: PathArg = args.uri.parse().map_err(|error| anyhow!("cannot mount {}: {error}", args.uri))?;
-    let options = args.mount_options();
+    let options = MountOptions::parse(args, None)?;
     let mount_point = MountPoint::claim(&args.directory, &state::parent_directory(None, &settings)?)?;
     let arguments = daemon_arguments(&settings, &options, &mount_point.path, &args.uri);
-    let mut config = fuse_mount::configure(&options, mount_point.path.clone(), path, &mut settings)?;
+    let mut config = fuse_mount::configure(options.parsed, mount_point.path.clone(), path, &mut settings)?;
     fuse_mount::prepare_process(&settings)?;
     mount_point.prepare(&mut config)?;
     fuse_mount::run_supervisor(&config, settings, arguments, || {
@@ -118,16 +140,27 @@ fn mount_cluster(args: &Args, mut settings: Settings) -> CommandResult {
 }
 
 /// Returns the command line of the mount's daemon.
-fn daemon_arguments(settings: &Settings, options: &str, mount_point: &Path, path: &str) -> Vec<OsString> {
+fn daemon_arguments(settings: &Settings, options: &MountOptions, mount_point: &Path, path: &str) -> Vec<OsString> {
     let flags = settings.flags().iter().map(|(key, value)| format!("-D{key}={value}").into());
-    let command = ["fuse", "mount", "-o", options, "--"].map(OsString::from);
+    let command = ["fuse", "mount", "-o", options.text.as_str(), "--"].map(OsString::from);
     flags.chain(command).chain([mount_point.into(), path.into()]).collect()
 }
 
-impl Args {
-    fn mount_options(&self) -> String {
-        let given = self.options.iter().cloned().chain(self.option_flags.to_options());
-        given.chain(self.read_only.then(|| "ro".to_owned())).collect::<Vec<_>>().join(",")
+/// The options of `-o`, and those that flags stand for.
+struct MountOptions {
+    /// For the daemon's command line.
+    text: String,
+    parsed: Options,
+}
+
+impl MountOptions {
+    fn parse(args: &Args, implied: Option<&str>) -> anyhow::Result<MountOptions> {
+        let mut options = Vec::from_iter(implied.map(str::to_owned));
+        options.extend(args.options.iter().cloned());
+        options.extend(args.option_flags.to_options());
+        options.extend(args.read_only.then(|| "ro".to_owned()));
+        let text = options.join(",");
+        Ok(MountOptions { parsed: text.parse()?, text })
     }
 }
 
@@ -136,6 +169,7 @@ impl StoreArgs {
         self.flags == StoreFlags::default()
             && self.cache_dir.is_none()
             && self.state_dir.is_none()
+            && !self.ignore_held_state
             && self.cache_size.is_none()
             && self.freshness.is_none()
             && self.attribute.is_empty()

@@ -9,6 +9,8 @@ use nix::unistd::{dup2_stderr, dup2_stdin, dup2_stdout, setsid};
 use std::env;
 use std::fs::File;
 use std::io::{self, Write};
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 
@@ -51,13 +53,21 @@ pub fn open_log(directory: &Path) -> anyhow::Result<File> {
         .map_err(|error| anyhow!("cannot write the log {}: {error}; set goosefs.logs.dir", path.display()))
 }
 
-/// Leaves the terminal's session. This comes first, so that daemons share the supervisor's process group.
-pub fn leave_session() -> io::Result<()> {
-    Ok(setsid().map(drop)?)
+/// Tells systemd that the mount is ready, if it has asked for that.
+pub fn notify_service_manager() -> io::Result<()> {
+    let Some(socket) = env::var_os("NOTIFY_SOCKET") else { return Ok(()) };
+    let address = match socket.as_encoded_bytes().strip_prefix(b"@") {
+        Some(name) => SocketAddr::from_abstract_name(name)?,
+        None => SocketAddr::from_pathname(&socket)?,
+    };
+    UnixDatagram::unbound()?.send_to_addr(b"READY=1\n", &address).map(drop)
 }
 
-/// Lets go of the caller's streams, and signals readiness so that the parent exits.
+/// Lets go of the caller's session and streams, and signals readiness so that the parent exits.
+///
+/// This must follow the mount. autofs lets only the automounter's process group reach a mount point that it serves.
 pub fn detach(log: &File) -> io::Result<()> {
+    setsid()?;
     dup2_stdin(File::open("/dev/null")?)?;
     // The parent may have been killed.
     io::stdout().write_all(READY.as_bytes()).ok();

@@ -61,7 +61,7 @@ pub fn run(args: Args, settings: Settings) -> CommandResult {
 }
 
 fn mount(args: Args, mut settings: Settings) -> CommandResult {
-    let config = configure(&args.options.join(","), args.mount_point, args.path, &mut settings)?;
+    let config = configure(args.options.join(",").parse()?, args.mount_point, args.path, &mut settings)?;
     prepare_process(&settings)?;
     if ::fuse::is_supervised() {
         let security = tls::start(&settings, Role::Mount)?;
@@ -75,12 +75,11 @@ fn mount(args: Args, mut settings: Settings) -> CommandResult {
 
 /// Applies the settings among the mount options, and builds the mount's configuration.
 pub fn configure(
-    options: &str,
+    options: Options,
     mount_point: PathBuf,
     path: PathArg,
     settings: &mut Settings,
 ) -> anyhow::Result<Config> {
-    let options: Options = options.parse()?;
     for (key, value) in &options.settings {
         settings.set_by_option("-o", key, value)?;
     }
@@ -138,7 +137,8 @@ pub fn run_supervisor(
 }
 
 pub fn launch(arguments: Vec<OsString>, log: Option<&File>) -> anyhow::Result<Launch> {
-    Ok(Launch::new(background::program()?, arguments, log.map(File::try_clone).transpose()?))
+    let launch = Launch::new(background::program()?, arguments, log.map(File::try_clone).transpose()?);
+    Ok(if log.is_some() { launch.detached() } else { launch })
 }
 
 /// Mounts, and supervises until the unmount. With a `log`, the process detaches after it has called `on_mounted`.
@@ -151,9 +151,6 @@ pub async fn supervise(
     let path = &config.root;
     let mount_point = config.mount_point.display();
     crate::streams::make_output_optional();
-    if log.is_some() {
-        background::leave_session().context("cannot detach from the terminal")?;
-    }
     let mut stop = StopSignals::listen()?;
     // Listening ignores the signal, which tools that rotate logs send.
     let _hangup = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::hangup())?;
@@ -165,7 +162,7 @@ pub async fn supervise(
     on_mounted();
     log.map(background::detach).transpose().context("cannot detach from the terminal")?;
     tracing::info!(%path, %mount_point, "mounted");
-    if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
+    if let Err(error) = background::notify_service_manager() {
         tracing::warn!(%error, "cannot tell the service manager that the mount is ready");
     }
     let ended = match stop.run_until_signal(mount.ended()).await {

@@ -1,6 +1,6 @@
 //! The cache directory of a private cluster. It holds only copies, so the user may delete it at any time.
 
-use super::state;
+use super::private_files::{create_private, is_own_directory};
 use crate::cmd::{format, place};
 use crate::settings::value;
 use anyhow::Context as _;
@@ -26,19 +26,18 @@ pub fn parent_directory(requested: Option<&Path>) -> anyhow::Result<PathBuf> {
     place::resolve(&caches.context("this account has no home directory; pass --cache-dir")?.join("goosefs"))
 }
 
-/// Returns the cache that belongs to a state directory: the name of that directory, with its id as the extension.
-pub fn directory_for(parent: &Path, state: &Path, id: u128) -> PathBuf {
-    let name = state.file_name().unwrap_or_default().display();
-    parent.join(format!("{name}.{:08x}", id >> 96))
+/// Returns the cache of the state directory that was created as `name`.
+pub fn directory_for(parent: &Path, name: &str, tag: u32) -> PathBuf {
+    parent.join(format!("{name}.{tag:08x}"))
 }
 
-/// Removes the caches of a deleted state directory of the same name. Blocks are useless without their metadata.
+/// Removes the caches of the same name with other tags. They belong to deleted state, or to another identity.
 pub fn remove_orphans(cache: &Path) {
     let Some(Ok(siblings)) = cache.parent().map(std::fs::read_dir) else { return };
     for path in siblings.flatten().map(|entry| entry.path()) {
         let is_orphan = path != cache
             && path.file_stem() == cache.file_stem()
-            && state::is_own_directory(&path)
+            && is_own_directory(&path)
             && path.join(format::WORKER_MARKER).exists()
             && format::refuse_if_in_use(&path).is_ok();
         if is_orphan && let Err(error) = std::fs::remove_dir_all(&path) {
@@ -61,7 +60,7 @@ pub async fn restore_when_deleted(cache: PathBuf, fs: FileSystem) {
 
 /// Has no effect on the worker until it has missed a file and abandoned the directory.
 async fn restore(cache: &Path, fs: &FileSystem) -> anyhow::Result<()> {
-    tokio::task::block_in_place(|| state::create_private(cache))?;
+    tokio::task::block_in_place(|| create_private(cache))?;
     for worker in fs.worker_report().await? {
         fs.reload_worker(&worker).await?;
     }

@@ -2,7 +2,7 @@
 //!
 //! Each start creates a new CA and discards its key, so nothing needs renewal and an earlier copy is worthless.
 
-use super::state::write_private;
+use super::private_files::write_private;
 use crate::cmd::cert::directory::{self, CA, Properties, YEAR};
 use crate::settings::{client, tls};
 use pki::{Authority, Request, Role};

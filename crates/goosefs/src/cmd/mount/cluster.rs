@@ -1,9 +1,12 @@
 //! Runs a private cluster for as long as its mount lasts.
 
 use super::mount_point::MountPoint;
+use super::private_files::create_private;
 use super::state::{self, State};
 use super::store::Store;
-use super::{Args, cache, certificates, daemon_arguments, private_settings, recovery, unfinished};
+use super::{
+    Args, MountOptions, cache, certificates, daemon_arguments, never_uploaded, private_settings, recovery, unfinished,
+};
 use crate::cmd::cert::directory::Properties;
 use crate::cmd::fuse::{background, mount as fuse_mount};
 use crate::cmd::role::{self, DRAIN_TIMEOUT};
@@ -11,10 +14,10 @@ use crate::cmd::store_flags::StoreReport;
 use crate::cmd::{CommandResult, Context, local};
 use crate::settings::Settings;
 use crate::{logging, output};
-use ::fuse::Options;
 use ::master::{ChangeCounter, Master, MasterConfig};
 use ::worker::{Env, Worker, WorkerConfig};
 use anyhow::{Context as _, bail};
+use client::FileSystem;
 use rpc::{SystemClock, SystemEntropy};
 use std::ffi::OsString;
 use std::fs::File;
@@ -32,13 +35,15 @@ struct PrivateCluster {
     report: StoreReport,
     state: State,
     cache: PathBuf,
+    /// Differs from `cache` if this mount drops the cache of the previous one.
+    former_cache: PathBuf,
     copy: unfinished::Copy,
     /// Lines for the user about the state, and the changes that the previous mount has left unfinished.
     notices: String,
     /// The user's settings from `-D` and `-o`.
     flags: Properties,
     tls_settings: Properties,
-    mount_options: String,
+    options: MountOptions,
     change_counter: Arc<ChangeCounter>,
     /// `None` in the foreground.
     log: Option<File>,
@@ -73,12 +78,13 @@ impl PrivateCluster {
         state_parent: &Path,
     ) -> anyhow::Result<PrivateCluster> {
         // No other mount shares the master, and the kernel's locks do not outlive a crash.
-        let mount_options = format!("local_lock,{}", args.mount_options());
-        let mut flags = mount_options.parse::<Options>()?.settings;
+        let options = MountOptions::parse(args, Some("local_lock"))?;
+        let mut flags = options.parsed.settings.clone();
         flags.extend(settings.flags().iter().filter(|(_, value)| !value.is_empty()).cloned());
         private_settings::check(&flags)?;
-        let mut store = Store::resolve(args, settings)?;
+        let mut store = Store::resolve(args, &options.parsed, settings)?;
         let cache_parent = cache::parent_directory(args.store.cache_dir.as_deref())?;
+        private_settings::check_directories(state_parent, &cache_parent)?;
         mount_point.check_apart("the state of the mounts", state_parent)?;
         if let Some(directory) = StoreUri::local_directory(&args.uri) {
             mount_point.check_apart("the store", &directory)?;
@@ -88,8 +94,10 @@ impl PrivateCluster {
         }
         let report = store.inspect().await?;
 
-        let state = State::open(state_parent, args.store.state_dir.is_some(), &store, &mount_point.path)?;
-        let cache = cache::directory_for(&cache_parent, &state.directory, state.id);
+        let state = Box::pin(State::open(state_parent, &args.store, &store, &mount_point.path)).await?;
+        mount_point.check_apart("its state", &state.directory)?;
+        let cache = state.cache(&cache_parent);
+        let former_cache = state.former_cache(&cache_parent);
         let copy = unfinished::Copy::of(&state, &cache_parent);
         mount_point.check_apart("the cache", &cache)?;
         let log = (!args.foreground).then(|| background::open_log(&state.directory)).transpose()?;
@@ -105,19 +113,20 @@ impl PrivateCluster {
             report,
             state,
             cache,
+            former_cache,
             copy,
             notices,
             flags,
             tls_settings,
-            mount_options,
+            options,
             change_counter,
             log,
         })
     }
 
-    fn configure(&self, cache_bytes: Option<u64>) -> anyhow::Result<local::Servers> {
+    fn configure(&self, cache: &Path, cache_bytes: Option<u64>) -> anyhow::Result<local::Servers> {
         let flags = [self.flags.clone(), self.tls_settings.clone()].concat();
-        let settings = private_settings::for_servers(flags, &self.state, &self.cache, cache_bytes)?;
+        let settings = private_settings::for_servers(flags, &self.state, cache, cache_bytes)?;
         local::Servers::configure(&settings)
     }
 
@@ -137,18 +146,30 @@ impl PrivateCluster {
     }
 
     async fn run_master(&mut self, mount_point: MountPoint, cache_bytes: Option<u64>) -> CommandResult {
-        let mut servers = self.configure(cache_bytes)?;
+        let mut servers = self.configure(&self.cache, cache_bytes)?;
         self.state.format_once(&servers.master)?;
         let mut master = self.start_master(&servers.master).await?;
         let changes = master.unfinished_changes().await?;
-        self.notices = self.state.notice() + &unfinished::notices(&changes, &self.store);
+        self.notices = self.state.notices() + &unfinished::notices(&changes, &self.store);
         if self.store.is_read_only() && !changes.is_empty() {
             master.stop(DRAIN_TIMEOUT).await?;
             self.copy.create(&mut self.state, &servers.master)?;
             self.cache.clone_from(&self.copy.cache);
-            servers = self.configure(cache_bytes)?;
+            servers = self.configure(&self.cache, cache_bytes)?;
             master = self.start_master(&servers.master).await?;
             master.abandon_changes(unfinished::ABANDONED).await?;
+        } else {
+            let mut files = self.find_never_uploaded(&master).await?;
+            let has_former_cache = self.former_cache.exists();
+            if !files.is_empty() && has_former_cache && !self.store.is_read_only() {
+                files = Box::pin(self.upload_from_former_cache(master, files, cache_bytes)).await?;
+                master = self.start_master(&servers.master).await?;
+            }
+            if !files.is_empty() && has_former_cache && self.state.drops_cache() {
+                return Err(never_uploaded::refusal(&self.store, &files, &self.former_cache));
+            }
+            self.notices += &never_uploaded::notices(&self.store, &files);
+            self.state.save_record(files.is_empty())?;
         }
         master.release_changes().await?;
         let local::Servers { worker, env, .. } = servers;
@@ -159,21 +180,62 @@ impl PrivateCluster {
         Ok(code)
     }
 
-    async fn run_worker(&self, master: &Master, config: WorkerConfig, env: Env, point: MountPoint) -> CommandResult {
+    async fn find_never_uploaded(&self, master: &Master) -> anyhow::Result<Vec<GfsPath>> {
+        if self.state.is_all_uploaded() {
+            return Ok(Vec::new());
+        }
+        let fs = Context::new(self.client_settings(master)?).connect().await?;
+        let found = Box::pin(never_uploaded::find(&self.store, &fs)).await;
+        found.context("cannot look for files that were never uploaded")
+    }
+
+    /// Returns the files that remain. Stops the master, so that it forgets the worker of a cache that may be dropped.
+    async fn upload_from_former_cache(
+        &self,
+        master: Master,
+        files: Vec<GfsPath>,
+        cache_bytes: Option<u64>,
+    ) -> anyhow::Result<Vec<GfsPath>> {
+        let local::Servers { worker, env, .. } = self.configure(&self.former_cache, cache_bytes)?;
+        let fs = Context::new(self.client_settings(&master)?).connect().await?;
+        master.release_changes().await?;
+        self.attach(&master, &fs).await?;
+        let worker = self.start_worker(&master, worker, env).await?;
+        local::wait_for_registration(&master, &worker).await?;
+        let remaining = never_uploaded::upload(&fs, files).await;
+        worker.stop(DRAIN_TIMEOUT).await;
+        master.stop(DRAIN_TIMEOUT).await?;
+        Ok(remaining)
+    }
+
+    fn client_settings(&self, master: &Master) -> anyhow::Result<Settings> {
         let address = local::connectable_address(master.rpc_addr());
         let site = self.tls_settings.clone();
-        let settings = private_settings::for_clients(self.flags.clone(), site, &self.state, &self.store, address)?;
-        let fs = Context::new(settings.clone()).connect().await?;
-        Box::pin(recovery::run(&self.state, &self.store, &fs)).await;
-        // With a live worker, a change of the namespace would wait for two heartbeats.
-        Box::pin(self.store.attach(&fs)).await?;
-        unfinished::wait_for_stops(master).await?;
+        private_settings::for_clients(self.flags.clone(), site, &self.state, &self.store, address)
+    }
 
-        state::create_private(&self.cache)?;
-        let summary = self.summary(&point.path, &config);
+    /// Prepares the namespace for a worker.
+    async fn attach(&self, master: &Master, fs: &FileSystem) -> anyhow::Result<()> {
+        Box::pin(recovery::run(&self.state, &self.store, fs)).await;
+        // With a live worker, a change of the namespace would wait for two heartbeats.
+        Box::pin(self.store.attach(fs)).await?;
+        unfinished::wait_for_stops(master).await
+    }
+
+    async fn start_worker(&self, master: &Master, config: WorkerConfig, env: Env) -> anyhow::Result<Worker> {
         let masters = vec![local::connectable_address(master.internal_addr()).to_string()];
         // The identity outlives the cache. Otherwise the master would wait for the worker of a deleted one.
-        let worker = Worker::start_as(WorkerConfig { masters, ..config }, env, Some(self.state.id)).await?;
+        Ok(Worker::start_as(WorkerConfig { masters, ..config }, env, Some(self.state.id)).await?)
+    }
+
+    async fn run_worker(&self, master: &Master, config: WorkerConfig, env: Env, point: MountPoint) -> CommandResult {
+        let settings = self.client_settings(master)?;
+        let fs = Context::new(settings.clone()).connect().await?;
+        self.attach(master, &fs).await?;
+
+        create_private(&self.cache)?;
+        let summary = self.summary(&point.path, &config);
+        let worker = self.start_worker(master, config, env).await?;
         let cache = self.cache.clone();
         let mut tasks = tokio::task::JoinSet::new();
         tasks.spawn(cache::restore_when_deleted(cache.clone(), fs));
@@ -192,10 +254,10 @@ impl PrivateCluster {
     }
 
     async fn run_mount(&self, mut settings: Settings, mount_point: MountPoint, summary: &str) -> CommandResult {
-        let root = GfsPath::parse(&format!("/{}", self.store.name))?;
-        let arguments = daemon_arguments(&settings, &self.mount_options, &mount_point.path, root.as_str());
+        let root = self.store.root()?;
+        let arguments = daemon_arguments(&settings, &self.options, &mount_point.path, root.as_str());
         let mut config =
-            fuse_mount::configure(&self.mount_options, mount_point.path.clone(), root.into(), &mut settings)?;
+            fuse_mount::configure(self.options.parsed.clone(), mount_point.path.clone(), root.into(), &mut settings)?;
         let launch = fuse_mount::launch(arguments, self.log.as_ref())?.for_own_servers(self.daemon_environment());
         mount_point.prepare(&mut config)?;
         let announce = || {

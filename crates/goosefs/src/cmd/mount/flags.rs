@@ -122,8 +122,17 @@ pub fn from_options(arguments: Vec<OsString>) -> Vec<OsString> {
         for option in options.split(',').map(str::trim).filter(|option| !option.is_empty()) {
             let (given, value) = option.split_at(option.find('=').unwrap_or(option.len()));
             let name = given.replace('_', "-");
-            rewritten
-                .push(if is_flag(given, &name) { format!("--{name}{value}") } else { format!("-o{option}") }.into());
+            if !is_flag(given, &name) {
+                rewritten.push(format!("-o{option}").into());
+                continue;
+            }
+            // No shell removes the quotes of a value in fstab.
+            let unquoted = value.strip_prefix("=\"").and_then(|rest| rest.strip_suffix('"'));
+            let value = unquoted.map_or_else(|| value.to_owned(), |text| format!("={text}"));
+            // s3fs takes an empty `use_cache` for its default.
+            if name != "use-cache" || value != "=" {
+                rewritten.push(format!("--{name}{value}").into());
+            }
         }
     }
     rewritten.extend(arguments);
@@ -155,6 +164,11 @@ mod tests {
             rewrite("mount -o read-only,allow-other,allow_root"),
             "mount --read-only --allow-other -oallow_root"
         );
+    }
+
+    #[test]
+    fn quotes_are_no_part_of_a_value_and_an_empty_cache_is_the_default() {
+        assert_eq!(rewrite(r#"mount -o use_cache="",use_cache=,ro,use_cache="/a""#), "mount -oro --use-cache=/a");
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Prepares the directory at which `goosefs mount` mounts.
 
-use super::state;
+use super::private_files::{create_private, digest, open_lock};
+use crate::cmd::fuse::describe_losses;
 use crate::cmd::{format, place};
 use ::fuse::{Config, Daemon, Mounted};
 use anyhow::{Context as _, anyhow, bail, ensure};
@@ -22,8 +23,8 @@ impl MountPoint {
         let path = place::resolve(directory)?;
         let shown = path.display();
         let locks = state_parent.join(".locks");
-        state::create_private(&locks).map_err(|error| anyhow!("{error:#}, with --state-dir or GOOSEFS_HOME"))?;
-        let lock = state::open_lock(&locks.join(state::digest(&[&path.to_string_lossy()])))?;
+        create_private(&locks).map_err(|error| anyhow!("{error:#}, with --state-dir or GOOSEFS_HOME"))?;
+        let lock = open_lock(&locks.join(digest(&[&path.to_string_lossy()])))?;
         lock.lock().with_context(|| format!("cannot lock a file in {}", locks.display()))?;
         if Mounted::at_resolved(path.clone()).is_ok_and(|mounted| mounted.daemon() != Daemon::Exited) {
             let word = types::shell_word(&path);
@@ -45,9 +46,12 @@ impl MountPoint {
         Ok(())
     }
 
-    /// Creates the directory, or lets `config` replace the dead mount that covers it.
+    /// Creates the directory, or lets `config` replace the dead mount that covers it and reports that one's losses.
     pub fn prepare(&self, config: &mut Config) -> anyhow::Result<()> {
-        if Mounted::at_resolved(self.path.clone()).is_ok() {
+        if let Ok(dead) = Mounted::at_resolved(self.path.clone()) {
+            if let Some(lost) = dead.lost_writes() {
+                eprint!("{}", describe_losses(&dead, lost));
+            }
             config.replaces_stale_mount = true;
             return Ok(());
         }

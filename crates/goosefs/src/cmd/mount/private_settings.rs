@@ -3,7 +3,8 @@
 //! The site file and the `GOOSEFS_*` variables describe another cluster, so they are ignored. `-D` and `-o` can tune
 //! the servers, but cannot open them to other accounts or keep writes from the store.
 
-use super::state::{State, write_private};
+use super::private_files::write_private;
+use super::state::State;
 use super::store::Store;
 use crate::cmd::cert::directory::{Properties, site_text};
 use crate::cmd::local;
@@ -54,6 +55,22 @@ pub fn check(flags: &Properties) -> anyhow::Result<()> {
         ensure!(!is_store_option, "{key} is not a setting of the mount; pass a property of the store with --attribute");
     }
     Ok(())
+}
+
+/// Fails if a directory cannot be the value of a setting, and names the flags that choose others.
+pub fn check_directories(state_parent: &Path, cache_parent: &Path) -> anyhow::Result<()> {
+    let mut first_error = None;
+    let mut flags = Vec::new();
+    for (flag, directory) in [("--state-dir", state_parent), ("--cache-dir", cache_parent)] {
+        if let Err(error) = local::path_as_setting(directory) {
+            first_error.get_or_insert(error);
+            flags.push(flag);
+        }
+    }
+    match first_error {
+        Some(error) => bail!("{error}, using {}", flags.join(" and ")),
+        None => Ok(()),
+    }
 }
 
 /// Returns the settings of the master and the worker.

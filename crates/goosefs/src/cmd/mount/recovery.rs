@@ -3,20 +3,17 @@
 //! Until its first commit, a new file is an empty placeholder that exists only in the metadata. An abandoned one would
 //! pass for a finished file, and would hide any object that another host writes at its key.
 
+use super::private_files::write_durably;
 use super::state::State;
 use super::store::Store;
-use anyhow::Context as _;
-use client::{FileSystem, Freshness};
-use futures::TryStreamExt;
-use std::pin::pin;
-use types::{FreshnessPolicy, GfsPath, PersistenceState};
+use client::{FileStatus, FileSystem};
+use types::{Acl, FreshnessPolicy, PersistenceState};
 
 /// Exists in the state directory from the start of a mount until its orderly end.
 const DIRTY_FILE: &str = "dirty";
 
 pub fn mark_dirty(state: &State) -> anyhow::Result<()> {
-    let path = state.directory.join(DIRTY_FILE);
-    durable::write(&path, &[]).with_context(|| format!("cannot write {}", path.display()))
+    write_durably(&state.directory.join(DIRTY_FILE), &[])
 }
 
 pub fn mark_clean(state: &State) {
@@ -37,20 +34,13 @@ pub async fn run(state: &State, store: &Store, fs: &FileSystem) {
 
 async fn remove_placeholders(store: &Store, fs: &FileSystem) -> anyhow::Result<()> {
     fs.set_freshness(&store.name, FreshnessPolicy::Never).await?;
-    let mut directories = vec![GfsPath::parse(&format!("/{}", store.name))?];
-    while let Some(directory) = directories.pop() {
-        let mut entries = pin!(fs.list_with(&directory, Freshness::KNOWN).await?);
-        while let Some(entry) = entries.try_next().await? {
-            if entry.folder {
-                directories.push(entry.path);
-            } else if entry.length == 0
-                && entry.symlink.is_none()
-                && entry.persistence == PersistenceState::NotPersisted
-            {
-                tracing::warn!(path = ?entry.path.as_str(), "removing a file that the previous mount never committed");
-                fs.files().remove_placeholder(&entry.path, entry.file).await?;
-            }
-        }
+    let is_placeholder = |status: &FileStatus, _: &Acl| {
+        let is_empty_file = !status.folder && status.symlink.is_none() && status.length == 0;
+        is_empty_file && status.persistence == PersistenceState::NotPersisted
+    };
+    for status in store.find_known(fs, is_placeholder).await? {
+        tracing::warn!(path = ?status.path.as_str(), "removing a file that the previous mount never committed");
+        fs.files().remove_placeholder(&status.path, status.file).await?;
     }
     Ok(())
 }

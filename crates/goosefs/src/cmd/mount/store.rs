@@ -1,14 +1,17 @@
 //! The store that `goosefs mount` shows, which is the only namespace of its private cluster.
 
 use super::Args;
+use super::identity::{Credentials, Identity};
 use crate::cmd::ns::secret_file;
 use crate::cmd::store_flags::{self, StoreReport};
 use crate::settings::{Settings, stores};
+use ::fuse::Options;
 use anyhow::{anyhow, ensure};
-use client::{FileSystem, NamespaceChange, NewNamespace};
+use client::{FileStatus, FileSystem, Freshness, NamespaceChange, NewNamespace};
+use futures::TryStreamExt;
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
-use types::{FreshnessPolicy, Secret, WriteType};
+use types::{Acl, ErrorKind, FreshnessPolicy, GfsPath, Secret, WriteType};
 use ufs::{Scheme, StoreTarget, StoreUri};
 
 const NAME_CHARS_MAX: usize = 63;
@@ -20,6 +23,7 @@ pub struct Store {
     pub uri: StoreUri,
     /// The name of the namespace, which also begins the names of the state and cache directories.
     pub name: String,
+    pub identity: Identity,
     target: StoreTarget,
     /// The endpoints after which earlier mounts may have named their state, because they had the wrong region.
     former_endpoints: Vec<String>,
@@ -30,7 +34,7 @@ pub struct Store {
 
 impl Store {
     /// Resolves the endpoint from the flags and the environment, without a request.
-    pub fn resolve(args: &Args, settings: &Settings) -> anyhow::Result<Store> {
+    pub fn resolve(args: &Args, options: &Options, settings: &Settings) -> anyhow::Result<Store> {
         let uri = StoreUri::parse(&args.uri)?;
         ensure!(uri.scheme != Scheme::Memory, "cannot mount {uri}: its files would be lost at the unmount");
         for (key, _) in &args.store.attribute {
@@ -49,14 +53,16 @@ impl Store {
                  pass --endpoint-url"
             );
         }
+        let credentials = Credentials::of(uri.scheme, &target, |name| std::env::var(name).ok());
         Ok(Store {
             name: namespace_name(&uri),
+            identity: Identity { uid: options.uid(), credentials },
             uri,
             target,
             former_endpoints: Vec::new(),
             secrets,
             freshness: args.store.freshness.unwrap_or_default(),
-            read_only: args.mount_options().parse::<::fuse::Options>()?.is_read_only(),
+            read_only: options.is_read_only(),
         })
     }
 
@@ -64,13 +70,48 @@ impl Store {
         self.read_only
     }
 
-    /// Returns texts that differ between any two stores, even if their URIs are equal. The first is the current one.
-    pub fn identities(&self) -> Vec<String> {
-        let endpoints = [self.target.endpoint.as_ref()].into_iter().chain(self.former_endpoints.iter().map(Some));
-        endpoints.map(|endpoint| self.identity_at(endpoint)).collect()
+    /// Returns the directory of the namespace.
+    pub fn root(&self) -> anyhow::Result<GfsPath> {
+        Ok(GfsPath::parse(&format!("/{}", self.name))?)
     }
 
-    fn identity_at(&self, endpoint: Option<&String>) -> String {
+    /// Returns a path of the namespace as the user knows it, relative to the mount point.
+    pub fn quoted_name(&self, path: &GfsPath) -> String {
+        format!("{:?}", path.as_str().strip_prefix(&format!("/{}/", self.name)).unwrap_or(path.as_str()))
+    }
+
+    /// Returns the wanted entries among those that the master has loaded.
+    pub async fn find_known(
+        &self,
+        fs: &FileSystem,
+        is_wanted: impl Fn(&FileStatus, &Acl) -> bool,
+    ) -> anyhow::Result<Vec<FileStatus>> {
+        let mut found = Vec::new();
+        let mut directories = vec![self.root()?];
+        while let Some(directory) = directories.pop() {
+            let mut entries = match fs.list_with_acls(&directory, Some(Freshness::KNOWN)).await {
+                Err(error) if error.kind() == ErrorKind::NotFound => continue,
+                entries => entries?,
+            };
+            while let Some((status, acl)) = entries.try_next().await? {
+                if status.folder {
+                    directories.push(status.path.clone());
+                }
+                if is_wanted(&status, &acl) {
+                    found.push(status);
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    /// Returns texts that differ between any two stores, even if their URIs are equal. The first is the current one.
+    pub fn addresses(&self) -> Vec<String> {
+        let endpoints = [self.target.endpoint.as_ref()].into_iter().chain(self.former_endpoints.iter().map(Some));
+        endpoints.map(|endpoint| self.address_at(endpoint)).collect()
+    }
+
+    fn address_at(&self, endpoint: Option<&String>) -> String {
         let mut parts = vec![self.uri.to_string()];
         match endpoint {
             Some(endpoint) => parts.push(endpoint.clone()),

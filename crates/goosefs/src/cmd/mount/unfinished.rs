@@ -4,9 +4,10 @@
 //! therefore runs on a copy of the metadata in which they are abandoned, and leaves the original for a writable mount.
 //! The copy has a cache of its own, because it allocates block ids that the original will allocate again.
 
-use super::state::{self, State};
+use super::private_files::{create_private, is_own_directory};
+use super::recovery;
+use super::state::State;
 use super::store::Store;
-use super::{cache, recovery};
 use ::master::{Master, MasterConfig, UnfinishedChange};
 use anyhow::Context as _;
 use std::fs;
@@ -21,8 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Returns a line for the user about each rename and delete.
 pub fn notices(changes: &[UnfinishedChange], store: &Store) -> String {
-    let name = |path: &GfsPath| path.as_str().strip_prefix(&format!("/{}/", store.name)).map(str::to_owned);
-    let quoted = |path: &GfsPath| format!("{:?}", name(path).unwrap_or_else(|| path.to_string()));
+    let quoted = |path: &GfsPath| store.quoted_name(path);
     let actor = if store.is_read_only() { "The next writable mount" } else { "This mount" };
     let notice = |change: &UnfinishedChange| match change {
         UnfinishedChange::Rename { from, to, is_committed } => {
@@ -70,14 +70,12 @@ impl Copy {
     pub fn of(state: &State, cache_parent: &Path) -> Copy {
         let mut directory = state.directory.clone().into_os_string();
         directory.push("-read-only");
-        let directory = PathBuf::from(directory);
-        let cache = cache::directory_for(cache_parent, &directory, state.id);
-        Copy { state: directory, cache }
+        Copy { state: directory.into(), cache: state.temporary_cache(cache_parent) }
     }
 
     /// Copies the metadata of a stopped master, and makes `state` refer to the copy. The original stays locked.
     pub fn create(&self, state: &mut State, master: &MasterConfig) -> anyhow::Result<()> {
-        state::create_private(&self.state)?;
+        create_private(&self.state)?;
         for original in [&master.journal_dir, &master.metastore_dir, &master.key_file] {
             let copy = self.state.join(original.strip_prefix(&state.directory)?);
             copy_tree(original, &copy)
@@ -90,7 +88,7 @@ impl Copy {
     /// Removes the copy if it exists. One that remains is removed by the next mount.
     pub fn remove(&self) {
         for directory in [&self.cache, &self.state] {
-            if state::is_own_directory(directory)
+            if is_own_directory(directory)
                 && let Err(error) = fs::remove_dir_all(directory)
             {
                 tracing::warn!(directory = %directory.display(), %error, "cannot remove a temporary directory");

@@ -1,0 +1,29 @@
+//! Corrects `HOME` for a mount from fstab. `mount.fuse3` sets it to root's home, whichever account mounts.
+
+use nix::unistd::{AccessFlags, User, access, geteuid};
+use std::path::Path;
+
+/// Sets `HOME` to the account's home directory, if only that one is usable.
+///
+/// # Safety
+///
+/// The process must have one thread.
+pub unsafe fn correct_variable() {
+    let Some(home) = std::env::var_os("HOME") else { return };
+    if is_usable(home.as_ref()) {
+        return;
+    }
+    if let Ok(Some(account)) = User::from_uid(geteuid())
+        && is_usable(&account.dir)
+    {
+        // SAFETY: no other thread can read the environment.
+        unsafe { std::env::set_var("HOME", account.dir) };
+    }
+}
+
+/// A read-only home directory may have been chosen for the state or the keys in it.
+fn is_usable(home: &Path) -> bool {
+    access(home, AccessFlags::W_OK).is_ok()
+        || access(&home.join(".goosefs"), AccessFlags::W_OK).is_ok()
+        || access(&home.join(".aws/credentials"), AccessFlags::R_OK).is_ok()
+}
