@@ -74,6 +74,9 @@ pub struct Extension {
     /// On the root of a local store: identifies the directory that a leader has last used. Set from
     /// [`crate::LEVEL_STORE_IDENTITY`] on.
     pub store_directory: Option<u64>,
+    /// The time of the last rename. It is kept apart from `changed`, whose distance from the modification time shows
+    /// that a user has set that time. Set from [`crate::LEVEL_RENAME_TIMES`] on.
+    pub renamed: Option<UnixMs>,
 }
 
 /// The former location of a replaced generation, and the cluster age at which it was replaced.
@@ -111,6 +114,7 @@ pub(crate) enum Field {
     Presumed,
     Claimant(SessionId),
     StoreDirectory(u64),
+    Renamed(UnixMs),
 }
 
 impl Extension {
@@ -121,7 +125,8 @@ impl Extension {
 
     /// Returns whether a user loses nothing but rights if the inode is dropped and loaded again.
     pub(crate) fn is_reloadable(&self) -> bool {
-        let without_times = Extension { changed: None, store_time: None, follows_time: false, ..self.clone() };
+        let without_times =
+            Extension { changed: None, renamed: None, store_time: None, follows_time: false, ..self.clone() };
         let without_rights = Extension { acl: Acl::EMPTY, rights_table: None, follows_store: false, ..without_times };
         Extension { headers: None, dropped_name: None, patch_origin: None, claimant: None, ..without_rights } == *UNSET
     }
@@ -153,6 +158,7 @@ impl Extension {
             self.presumed.then_some(Field::Presumed),
             self.claimant.map(Field::Claimant),
             self.store_directory.map(Field::StoreDirectory),
+            self.renamed.map(Field::Renamed),
         ];
         fields.into_iter().flatten().collect()
     }
@@ -181,6 +187,7 @@ impl Extension {
             Field::Presumed => self.presumed = true,
             Field::Claimant(session) => self.claimant = Some(session),
             Field::StoreDirectory(identity) => self.store_directory = Some(identity),
+            Field::Renamed(time) => self.renamed = Some(time),
             Field::Acl(acl) => self.acl = acl,
             Field::AncestorAcls(acls) => {
                 if let Some(retention) = &mut self.retention {
@@ -207,6 +214,12 @@ impl Inode {
     /// Returns whether this draft is an append, a patch or another edit, and not a new content for its name.
     pub fn is_edit(&self) -> bool {
         self.extension().origin.is_some() || self.extension().patch_origin.is_some()
+    }
+
+    /// Returns the time of the last change to the content, the attributes or the name, as `st_ctime` shows it.
+    pub fn change_time(&self) -> UnixMs {
+        let changed = self.extension().changed.unwrap_or(self.modified);
+        self.extension().renamed.map_or(changed, |renamed| renamed.max(changed))
     }
 
     /// Changes the optional fields. An inode that is left with none keeps its older record version.

@@ -483,13 +483,18 @@ impl<'r> Step<'_, 'r> {
         self.take_remembered(to.inode.rights_table(), name)?;
         let moved = Arc::make_mut(&mut inode);
         moved.changed = self.log_index;
+        // A draft that moves to its path is not renamed.
+        let is_rename = !crate::SystemDirectory::contains(&entry.path);
+        if is_rename && self.counters.rules >= crate::LEVEL_RENAME_TIMES {
+            moved.extend(|extension| extension.renamed = Some(self.wall));
+        }
         change(moved);
         let place = Parent { parent: to.inode.id, name: name.clone() };
         self.txn.put(Family::Inodes, inode_key(inode.id), &place);
         let is_directory = inode.is_directory();
         let container = inode.container;
         put_inode(self.txn, &edge_key(to.inode.id, name), inode);
-        if self.has_freshness() && !crate::SystemDirectory::contains(&entry.path) {
+        if self.has_freshness() && is_rename {
             self.effects.push(Effect::Renamed { from: entry.path.clone(), to: to.path.child(name) });
         }
         let pins = pins(self.txn)?;

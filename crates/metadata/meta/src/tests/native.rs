@@ -76,6 +76,24 @@ fn a_sticky_directory_protects_the_target() {
 }
 
 #[test]
+fn a_rename_advances_only_the_change_time_and_only_from_its_feature_level() {
+    for (level, advances) in [(crate::LEVEL_RENAME_TIMES - 1, false), (crate::LEVEL_RENAME_TIMES, true)] {
+        let mut world = World::native("/stored! /cached /directory/");
+        world.run(Op::RaiseRules(crate::RaiseRules { version: level })).outcome.unwrap();
+        for from in ["/stored", "/cached", "/directory"] {
+            let before = world.status(from).spot.inode;
+            world.run_ok(&format!("mv {from} {from}2"));
+            if world.namespace.intents().count() > 0 {
+                world.finish_oldest();
+            }
+            let after = world.status(&format!("{from}2")).spot.inode;
+            assert_eq!(after.modified, before.modified, "{from}");
+            assert_eq!(after.change_time() > before.change_time(), advances, "{from} at level {level}");
+        }
+    }
+}
+
+#[test]
 fn only_the_owner_sets_an_explicit_time() {
     let mut world = World::native("/a");
     world.run_ok("chmod 666 /a");

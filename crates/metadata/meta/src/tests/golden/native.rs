@@ -122,6 +122,13 @@ fn a_presumed_directory_is_pinned() {
 }
 
 #[test]
+fn the_time_of_a_rename_is_pinned() {
+    let mut inode = Inode::clone(&World::native("/a/f!").status("/a").spot.inode);
+    inode.extend(|extension| extension.renamed = Some(types::UnixMs(5)));
+    expect_file!["../../../golden/renamed.txt"].assert_eq(&line("inode-renamed", &inode));
+}
+
+#[test]
 fn object_changes_are_pinned() {
     let changes = vec![
         ObjectChange::Deleted { path: path("/a"), generation: Some(ContainerId(5)) },
