@@ -89,6 +89,19 @@ impl Files {
         existing: Existing,
         stop: BoxFuture<'_, ()>,
     ) -> Result<()> {
+        self.rename_with_type(from, to, existing, None, stop).await
+    }
+
+    /// Like [`Files::rename_unless`], but gives `content_type` to a file that was written without headers.
+    #[doc(hidden)]
+    pub async fn rename_with_type(
+        &self,
+        from: &GfsPath,
+        to: &GfsPath,
+        existing: Existing,
+        content_type: Option<&str>,
+        stop: BoxFuture<'_, ()>,
+    ) -> Result<()> {
         let operation = self.operation_id(Request::Rename);
         let subject = format!("{from} to {to}");
         let request = RenameEntryRequest {
@@ -97,6 +110,7 @@ impl Files {
             to: to.to_string(),
             replace: existing == Existing::Replace,
             persist: self.fs.config().persist_on_rename,
+            content_type: content_type.unwrap_or_default().to_owned(),
         };
         let response = self.fs.call_unless("rename", &subject, request, operation, stop).await?;
         FileError::check("rename", &subject, response.failure)

@@ -81,9 +81,19 @@ impl Session {
     /// Like [`Files::entry_with`], but also holds the returned generation until the second renewal from now. Never
     /// fails because of the session: without one, the generation is not held.
     pub async fn hold_entry(&self, path: &GfsPath, options: Lookup) -> Result<Entry> {
+        self.hold(path, options, false).await
+    }
+
+    /// Like [`Session::hold_entry`], but first waits for a rename or delete that may take the file from its path.
+    #[doc(hidden)]
+    pub async fn hold_entry_for_writing(&self, path: &GfsPath, options: Lookup) -> Result<Entry> {
+        self.hold(path, options, true).await
+    }
+
+    async fn hold(&self, path: &GfsPath, options: Lookup, will_write: bool) -> Result<Entry> {
         let lookup =
             Some(proto::admin::LookupRequest { wants_grant: true, ..self.files.lookup_request(path, options) });
-        let request = HoldEntryRequest { session: self.id.to_wire(), lookup };
+        let request = HoldEntryRequest { session: self.id.to_wire(), lookup, will_write };
         match self.files.request_entry("look up", path.as_str(), request).await {
             Err(error) if error.kind() == ErrorKind::Unimplemented => self.files.entry_with(path, options).await,
             result => result,

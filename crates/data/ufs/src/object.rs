@@ -521,7 +521,7 @@ impl UnderStore for ObjectStore {
             Some(expected) => Err(Failure::Changed { expected: expected.to_string(), found: found.to_string() }),
             None => Ok(()),
         };
-        Ok(info(to.clone(), &copy::copy(self, from, check, to, &Condition::Any).await?))
+        Ok(info(to.clone(), &copy::copy(self, from, check, to, &Condition::Any, None).await?))
     }
 
     fn with_request_policy(&self, policy: RequestPolicy) -> Option<Arc<dyn UnderStore>> {
@@ -571,7 +571,7 @@ impl UnderStore for ObjectStore {
             return Ok(self.stat_version(key).await?.map(CopySource::from));
         }
         let head = self.bucket.rename_source(Verb::Stat, &raw).await?;
-        Ok(head.map(|head| CopySource { version: head.version, headers: Some(head.headers) }))
+        Ok(head.map(|head| CopySource { headers: Some(head.headers), ..head.version.into() }))
     }
 
     async fn copy_version(&self, source: &ObjectVersion, to: &str) -> Result<ObjectVersion, UfsError> {
@@ -583,7 +583,7 @@ impl UnderStore for ObjectStore {
         if source.key.ends_with('/') && source.length == 0 && to.as_str().ends_with('/') {
             return Box::pin(self.copy_marker(source, &to)).await;
         }
-        copy::copy(self, &from, |found| source.check(found), &to, &Condition::Absent).await
+        copy::copy(self, &from, |found| source.check(found), &to, &Condition::Absent, None).await
     }
 
     async fn copy_if_absent(&self, source: &ObjectVersion, to: &str) -> Result<ObjectVersion, UfsError> {
@@ -591,7 +591,7 @@ impl UnderStore for ObjectStore {
             return self.copy_version(source, to).await;
         }
         // This store may ignore the condition on the target, so the target is looked up too.
-        copy::copy_over(self, source, &Key::unchecked(to), None).await
+        copy::copy_over(self, source, &Key::unchecked(to), None, None).await
     }
 
     async fn replace_version(
@@ -600,7 +600,7 @@ impl UnderStore for ObjectStore {
         to: &str,
         replaced: &ObjectVersion,
     ) -> Result<ObjectVersion, UfsError> {
-        copy::copy_over(self, source, &Key::unchecked(to), Some(replaced)).await
+        copy::copy_over(self, source, &Key::unchecked(to), Some(replaced), None).await
     }
 
     async fn headers(&self, key: &Key, expected: Option<&Fingerprint>) -> Result<BTreeMap<String, String>, UfsError> {

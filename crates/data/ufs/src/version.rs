@@ -33,11 +33,19 @@ pub struct CopySource {
     pub version: ObjectVersion,
     /// The headers of the response, if [`crate::ObjectStore::copy_looked_up`] can use them.
     pub(crate) headers: Option<http::HeaderMap>,
+    pub(crate) content_type: Option<String>,
+}
+
+impl CopySource {
+    /// Sets the type for a copy of an object that has none, as in [`crate::ObjectStore::copy_with_type`].
+    pub fn with_content_type(self, content_type: Option<&str>) -> CopySource {
+        CopySource { content_type: content_type.map(str::to_owned), ..self }
+    }
 }
 
 impl From<ObjectVersion> for CopySource {
     fn from(version: ObjectVersion) -> CopySource {
-        CopySource { version, headers: None }
+        CopySource { version, headers: None, content_type: None }
     }
 }
 

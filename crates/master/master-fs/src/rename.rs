@@ -6,7 +6,7 @@ use master_shared::conventions::{is_commit_marker, is_staged};
 use master_shared::error::Error;
 use master_shared::expiry_guards::ExpiryGuard;
 use master_ufs::rename_lookups::RenameLookups;
-use meta::{Caller, Done, NativeOp, Op, Reject, Rename, ResolvedInode, SchedulePersist};
+use meta::{Caller, Done, Headers, NativeOp, Op, Reject, Rename, ResolvedInode, SchedulePersist};
 use std::sync::Arc;
 use types::{ContainerId, ErrorKind, GfsPath, OperationId, PersistenceState, Principal, Reason, WriteType};
 
@@ -72,6 +72,21 @@ impl FileSystem {
             }
         }
         Err(Error::Moved)
+    }
+
+    /// Gives a content type to a file that is about to be renamed, if it was written without headers and the caller may
+    /// write it. The rename's copy, or else the file's upload, takes the type to the store.
+    pub async fn add_content_type(&self, principal: &Principal, path: &GfsPath, value: String) -> Result<(), Error> {
+        let headers = Headers::from([("content-type".to_owned(), value)]);
+        ufs::check_headers(&headers).map_err(Error::Invalid)?;
+        let caller = self.caller(principal);
+        let Ok(status) = self.handle.read(|read| meta::status(read, &caller, path)).await? else { return Ok(()) };
+        let inode = &status.spot.inode;
+        let is_untyped = !inode.is_directory() && inode.extension().headers.as_ref().is_some_and(Headers::is_empty);
+        if is_untyped && status.check_writer(&caller).is_ok() {
+            self.record_headers(inode.container, headers).await?;
+        }
+        Ok(())
     }
 
     async fn persist_now(&self, path: GfsPath) -> Result<(), Error> {

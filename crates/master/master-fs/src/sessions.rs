@@ -1,9 +1,9 @@
 //! Opens, renews and closes client sessions, and holds the generations that they open.
 
-use super::FileSystem;
+use super::{FileSystem, POLL_INTERVAL};
 use master_shared::error::Error;
-use meta::{Op, Reject, SessionId, SessionOp};
-use types::{ContainerId, OperationId, Principal};
+use meta::{Intent, Op, Reject, SessionId, SessionOp, TreeOperation};
+use types::{ContainerId, GfsPath, OperationId, Principal};
 
 impl FileSystem {
     /// Opens a session, or restarts its timeout if it is already open.
@@ -17,6 +17,20 @@ impl FileSystem {
     ) -> Result<(), Error> {
         self.submit(principal, operation, Op::Session(id, SessionOp::Open { description, timeout_ms })).await?;
         self.restart_timeout(id).await
+    }
+
+    /// Waits while `path` is within the source or the target of a rename or delete. Such an operation can outlive its
+    /// caller, and would take the file away from the next writer after its `open` has succeeded.
+    pub async fn wait_for_tree_operations(&self, path: &GfsPath) -> Result<(), Error> {
+        let covers = |tree: &TreeOperation| {
+            path.is_within(&tree.source.path) || tree.target().is_some_and(|target| path.is_within(&target.path))
+        };
+        let is_covered =
+            |read: &dyn meta::Read| Ok(self.shared().intents(read)?.iter().filter_map(Intent::tree).any(covers));
+        while self.handle.read(is_covered).await? {
+            self.handle.pause(POLL_INTERVAL).await?;
+        }
+        Ok(())
     }
 
     /// Restarts a session's timeout, and replaces the list of its open generations.

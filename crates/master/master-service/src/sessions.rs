@@ -128,6 +128,9 @@ impl SessionService {
 
     async fn find_and_hold(&self, principal: &Principal, request: HoldEntryRequest) -> Result<Entry, Error> {
         let (session, lookup) = (session_id(&request.session)?, request.lookup.unwrap_or_default());
+        if request.will_write {
+            Box::pin(self.fs.wait_for_tree_operations(&super::path(Some(&lookup.path))?)).await?;
+        }
         let mut entry = Entry::default();
         for _ in 0..HOLD_ATTEMPTS {
             entry = self.files.find(principal, lookup.clone()).await?;

@@ -2,6 +2,7 @@
 //!
 //! Object ACLs are not copied, because reading one costs a further request. The copy gets the mount's canned ACL.
 
+mod content_type;
 mod form;
 mod new_object;
 mod parts;
@@ -30,7 +31,8 @@ use crate::tags::encode_tags;
 use crate::version::{CopySource, ObjectVersion};
 use form::{PartsFor, PlannedUpload};
 use futures::future::BoxFuture;
-use http::{HeaderMap, Method};
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, HeaderValue, Method};
 use types::{Fingerprint, Quirk};
 
 /// The number of uploads that a copy starts if their completions race with other requests.
@@ -70,12 +72,14 @@ impl ObjectStore {
             None => Condition::Absent,
         };
         let is_guarded = self.enforces_copy_conditions() && comparable(&source.version).is_some();
+        let content_type = source.content_type;
         let source = Head { headers: source.headers.filter(|_| is_guarded)?, version: source.version };
         Some(Box::pin(async move {
             let from = &Key::unchecked(&source.version.key);
             let to = &Key::unchecked(to);
             check_keys(&self.bucket, from, to)?;
-            CopyJob { store: self, from, source, to, condition: &condition }.run().await
+            let content_type = content_type.as_deref();
+            CopyJob { store: self, from, source, to, condition: &condition, content_type }.run().await
         }))
     }
 }
@@ -87,12 +91,13 @@ pub(super) async fn copy(
     check: impl FnOnce(&ObjectVersion) -> Result<(), Failure>,
     to: &Key,
     condition: &Condition,
+    content_type: Option<&str>,
 ) -> Result<ObjectVersion, UfsError> {
     let bucket = &store.bucket;
     check_keys(bucket, from, to)?;
     let source = rename_source(store, from).await?.ok_or_else(|| bucket.error(Verb::Copy, from, Failure::NotFound))?;
     check(&source.version).map_err(|failure| bucket.error(Verb::Copy, from, failure))?;
-    CopyJob { store, from, source, to, condition }.run().await
+    CopyJob { store, from, source, to, condition, content_type }.run().await
 }
 
 /// Copies `version` if `to` holds `replaced`, where `None` means no object. Looks up both keys at once.
@@ -101,6 +106,7 @@ pub(super) async fn copy_over(
     version: &ObjectVersion,
     to: &Key,
     replaced: Option<&ObjectVersion>,
+    content_type: Option<&str>,
 ) -> Result<ObjectVersion, UfsError> {
     let bucket = &store.bucket;
     let from = &Key::unchecked(&version.key);
@@ -115,7 +121,7 @@ pub(super) async fn copy_over(
     let condition = condition.map_err(|failure| bucket.error(Verb::Copy, to, failure))?;
     let source = source?.ok_or_else(|| bucket.error(Verb::Copy, from, Failure::NotFound))?;
     version.check(&source.version).map_err(|failure| bucket.error(Verb::Copy, from, failure))?;
-    CopyJob { store, from, source, to, condition: &condition }.run().await
+    CopyJob { store, from, source, to, condition: &condition, content_type }.run().await
 }
 
 fn check_keys(bucket: &Bucket, from: &Key, to: &Key) -> Result<(), UfsError> {
@@ -157,14 +163,22 @@ struct CopyJob<'a> {
     source: Head,
     to: &'a Key,
     condition: &'a Condition,
+    /// The type for the copy of a source that has none.
+    content_type: Option<&'a str>,
 }
 
 impl CopyJob<'_> {
-    async fn run(&self) -> Result<ObjectVersion, UfsError> {
+    async fn run(mut self) -> Result<ObjectVersion, UfsError> {
         let bucket = &self.store.bucket;
         let is_exclusive = *self.condition == Condition::Absent;
         let _running = bucket.copy_progress.begin(self.to);
-        match self.send().await {
+        let mut outcome = self.send().await;
+        // The type must not cost the rename.
+        if outcome.as_ref().is_err_and(is_refusal) && self.added_type().is_some() {
+            self.content_type = None;
+            outcome = self.send().await;
+        }
+        match outcome {
             Ok(copy) => Ok(copy),
             // Status 412 does not say whether the condition on the source or on the target failed.
             Err(error) if error.is_changed() && is_exclusive && head(self.store, self.to).await?.is_some() => {
@@ -214,7 +228,13 @@ impl CopyJob<'_> {
 
     async fn in_one_request(&self) -> Result<ObjectVersion, UfsError> {
         let ObjectStore { bucket, policy } = self.store;
-        let call = bucket.call(Verb::Copy, Method::PUT, self.to).headers(&self.storage_headers());
+        let mut headers = self.storage_headers();
+        if self.added_type().is_some() {
+            let replace = HeaderValue::from_static(bucket.provider.replace_directive);
+            headers.insert(bucket.provider.header("metadata-directive"), replace);
+            headers.extend(self.metadata_headers());
+        }
+        let call = bucket.call(Verb::Copy, Method::PUT, self.to).headers(&headers);
         let call = with_source(call, &self.source.version);
         // The store may ignore the condition, and beside a large copy a check costs little.
         let needs_check =
@@ -301,6 +321,9 @@ impl CopyJob<'_> {
     fn metadata_headers(&self) -> HeaderMap {
         let mut headers = self.store.bucket.vendor_headers(&self.source, &["meta-"]);
         headers.extend(self.source.select(|name| is_content_header(name, &self.source.headers)));
+        if let Some(added) = self.added_type() {
+            headers.insert(CONTENT_TYPE, added);
+        }
         headers
     }
 

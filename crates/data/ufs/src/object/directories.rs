@@ -71,7 +71,7 @@ impl ObjectStore {
         bucket.check_key_length(Verb::Copy, to)?;
         bucket.check_dots(Verb::Copy, to)?;
         if !bucket.has(Quirk::RealDirectories) {
-            match Box::pin(copy::copy(self, &from, |found| source.check(found), to, &Condition::Absent)).await {
+            match Box::pin(copy::copy(self, &from, |found| source.check(found), to, &Condition::Absent, None)).await {
                 Err(error) if may_be_about_a_directory(&error) => {}
                 outcome => return outcome,
             }

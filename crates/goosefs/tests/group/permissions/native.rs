@@ -36,7 +36,7 @@ pub fn sessions(table: &mut Table, inode: InodeId) {
     table.unary(Code::FailedPrecondition, renew, |response| outcome(response.failure));
     table.unary(Code::Ok, CloseSessionRequest { session: session() }, |response| outcome(response.failure));
     let lookup = Some(LookupRequest { path: "/lake/private/cached".into(), ..Default::default() });
-    entry_denied(table, HoldEntryRequest { session: session(), lookup });
+    entry_denied(table, HoldEntryRequest { session: session(), lookup, will_write: true });
     let acquire = AcquireLockRequest { operation: None, session: session(), inode, lock };
     table.unary(PermissionDenied, acquire, |response| outcome(response.failure));
     let wait = WaitForLockRequest { session: session(), inode, lock, wait_ms: 0 };

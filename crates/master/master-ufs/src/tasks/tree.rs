@@ -17,7 +17,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use master_shared::ufs_task::{TaskError, TaskOutput, TreeTask};
 use meta::{ManifestPage, RecordedObject, RecordedVersion, TreeOperation, TreePhase};
 use std::collections::BTreeMap;
-use types::{ErrorKind, MountId, Reason, Term};
+use types::{ErrorKind, MountId, OperationId, Reason, Term};
 use ufs::{ObjectVersion, UnderStore};
 
 /// Objects in one listing request, and so in one manifest page.
@@ -28,6 +28,7 @@ struct Step<'a> {
     store: &'a dyn UnderStore,
     mount: MountId,
     tree: &'a TreeOperation,
+    operation: Option<OperationId>,
     page: &'a ManifestPage,
     term: Term,
     /// Whether this is the first attempt at the step, and its caller is waiting.
@@ -51,6 +52,7 @@ pub(super) async fn run(stores: &Stores, task: &TreeTask) -> Result<TaskOutput, 
         store: &*store,
         mount: task.mount,
         tree: &task.tree,
+        operation: task.operation,
         page: &task.page,
         term: stores.shared.term(),
         is_first,
@@ -73,6 +75,11 @@ impl Step<'_> {
     /// leadership during the step.
     fn check_lease(&self) -> Result<(), TaskError> {
         if self.stores.shared.term() == self.term { self.stores.check_lease() } else { Err(not_leader()) }
+    }
+
+    /// Returns whether the caller has asked to stop the operation, which it can do at any time during the step.
+    fn is_stopped(&self) -> bool {
+        self.stores.shared.stop_requests.contains(self.tree, self.operation)
     }
 
     fn key(&self, side: Side, recorded: &str) -> String {

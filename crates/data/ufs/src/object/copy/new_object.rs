@@ -64,7 +64,7 @@ impl ObjectStore {
         let is_implied =
             from == *to && source.fingerprint.clone().map(Condition::Is).as_ref() == Some(&options.condition);
         let condition = if is_implied { Condition::Any } else { options.condition.clone() };
-        let job = CopyJob { store: self, from: &from, source: found, to, condition: &condition };
+        let job = CopyJob { store: self, from: &from, source: found, to, condition: &condition, content_type: None };
         // Stores require that a copy onto its source replaces the headers, so it sends the current ones again.
         if from == *to && !std::mem::replace(&mut directives.replaces_headers, true) {
             headers.extend(job.metadata_headers());

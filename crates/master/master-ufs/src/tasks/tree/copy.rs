@@ -35,7 +35,7 @@ impl Step<'_> {
                 && let Some(((object, target), number)) = pending.next()
             {
                 // A rename that no caller wants only records the copies of an earlier attempt.
-                let is_wanted = task.has_caller && !shared.stop_requests.contains(self.tree, task.operation);
+                let is_wanted = task.has_caller && !self.is_stopped();
                 if object.copy.is_none() && (is_wanted || self.may_be_copy(target.as_ref())) {
                     let source = at_key(&object.key, &object.version);
                     running.push(async move { (number, self.copy_object(&source, target).await) });
@@ -74,14 +74,16 @@ impl Step<'_> {
         mut existing: Option<ObjectVersion>,
     ) -> Result<RecordedCopy, TaskError> {
         let target = self.key(Side::Target, &source.key);
-        if let Some(copy) = self.copy_without_lookups(source, &target).await? {
+        let content_type = self.content_type(source);
+        let content_type = content_type.as_deref();
+        if let Some(copy) = self.copy_without_lookups(source, &target, content_type).await? {
             return Ok(RecordedCopy { version: recorded(copy), adopted: false });
         }
         if let TreeKind::Replace { replaced: Some(replaced), .. } = &self.tree.kind
             && is_unchanged(existing.as_ref(), replaced)
         {
             self.check_lease()?;
-            match self.store.replace_version(source, &target, &at_key(&target, replaced)).await {
+            match self.send_copy(source, &target, Some(&at_key(&target, replaced)), content_type).await {
                 Ok(copy) => return Ok(RecordedCopy { version: recorded(copy), adopted: false }),
                 Err(error) if error.is_changed() => {
                     existing = self.store.stat_version(&target).await.map_err(store_error)?;
@@ -91,11 +93,7 @@ impl Step<'_> {
         }
         if existing.is_none() {
             self.check_lease()?;
-            let copy = match self.is_first_on_file {
-                true => self.store.copy_if_absent(source, &target),
-                false => self.store.copy_version(source, &target),
-            };
-            match copy.await {
+            match self.send_copy(source, &target, None, content_type).await {
                 Ok(copy) => return Ok(RecordedCopy { version: recorded(copy), adopted: false }),
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => {
                     existing = self.store.stat_version(&target).await.map_err(store_error)?;
@@ -111,15 +109,49 @@ impl Step<'_> {
         Err(self.target_exists(&target))
     }
 
+    /// Returns the content type of a renamed file whose only header that is. Its object may still lack it, because a file
+    /// that was written under a temporary name gets its type just before the rename.
+    fn content_type(&self, source: &ObjectVersion) -> Option<String> {
+        if self.tree.source.key.ends_with('/') {
+            return None;
+        }
+        let inode = self.stores.shared.read_any(|read| meta::by_inode(read, self.tree.inode)).ok()??.spot.inode;
+        let is_known_version = inode.file()?.fingerprint == source.fingerprint;
+        let headers = inode.extension().headers.as_ref().filter(|headers| is_known_version && headers.len() == 1)?;
+        headers.get("content-type").cloned()
+    }
+
+    /// Copies `source` if `target` holds `replaced`, where `None` means no object.
+    async fn send_copy(
+        &self,
+        source: &ObjectVersion,
+        target: &str,
+        replaced: Option<&ObjectVersion>,
+        content_type: Option<&str>,
+    ) -> Result<ObjectVersion, UfsError> {
+        if let Some(content_type) = content_type
+            && let Some(bucket) = self.store.as_object_store()
+        {
+            return bucket.copy_with_type(source, target, replaced, content_type).await;
+        }
+        match replaced {
+            Some(replaced) => self.store.replace_version(source, target, replaced).await,
+            None if self.is_first_on_file => self.store.copy_if_absent(source, target).await,
+            None => self.store.copy_version(source, target).await,
+        }
+    }
+
     /// Copies a file that the call has just looked up, and leaves both checks to the store. Returns `None` if the store
     /// cannot make them, or if one has failed.
     async fn copy_without_lookups(
         &self,
         source: &ObjectVersion,
         target: &str,
+        content_type: Option<&str>,
     ) -> Result<Option<ObjectVersion>, TaskError> {
         let Some(bucket) = self.store.as_object_store().filter(|_| self.is_first_on_file) else { return Ok(None) };
         let file = self.stores.known_responses(self.mount, self.tree).file.filter(|file| file.version == *source);
+        let file = file.map(|file| file.with_content_type(content_type));
         let copy = file.and_then(|file| bucket.copy_looked_up(file, target, self.recorded_target().as_ref()));
         let Some(copy) = copy else { return Ok(None) };
         self.check_lease()?;

@@ -165,11 +165,18 @@ impl Step<'_> {
                 None => {}
             }
         }
+        let mut refusal = None;
+        // A stopped delete only finds out which objects an earlier attempt has removed.
+        if self.tree.target().is_none() && self.is_stopped() && !objects.is_empty() {
+            objects.clear();
+            kept.append(&mut numbers);
+            let message = "the delete was stopped because its caller was killed".to_owned();
+            refusal = Some(TaskError { kind: ErrorKind::Precondition, reason: Reason::Other, message });
+        }
         // Real directories must be deleted in that order, so they go in one request.
         let bulk = if self.store.capabilities().directories { usize::MAX } else { BULK_OBJECTS };
         self.check_lease()?;
         let responses = join_all(objects.chunks(bulk).map(|chunk| self.store.delete_versions(chunk))).await;
-        let mut refusal = None;
         for (numbers, response) in numbers.chunks(bulk).zip(responses) {
             let results = response.unwrap_or_else(|error| vec![Err(error); numbers.len()]);
             for (number, result) in numbers.iter().zip(results) {
