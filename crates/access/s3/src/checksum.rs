@@ -4,7 +4,8 @@ use crate::call::{Call, header};
 use crate::object::Receipt;
 use crate::{full_checksum, unsupported};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use s3s::crypto::{Checksum as _, Md5, Sha1, Sha256};
+use ring::digest;
+use s3s::crypto::{Checksum as _, Md5, Sha1};
 use s3s::{S3Error, S3Result, s3_error};
 use serde::{Deserialize, Serialize};
 use types::crc;
@@ -106,7 +107,7 @@ pub(crate) struct Hasher {
 enum State {
     Crc { digest: Box<crc::Digest>, bytes: usize },
     Sha1(Box<Sha1>),
-    Sha256(Box<Sha256>),
+    Sha256(Box<digest::Context>),
 }
 
 impl Hasher {
@@ -114,7 +115,7 @@ impl Hasher {
         let state = algorithm.map(|algorithm| match full_checksum::crc_of(algorithm) {
             Some((kind, bytes)) => State::Crc { digest: Box::new(crc::digest(kind)), bytes },
             None if algorithm == Algorithm::Sha1 => State::Sha1(Box::default()),
-            None => State::Sha256(Box::default()),
+            None => State::Sha256(Box::new(digest::Context::new(&digest::SHA256))),
         });
         Hasher { algorithm, state }
     }
@@ -132,7 +133,7 @@ impl Hasher {
         let value = match self.state? {
             State::Crc { digest, bytes } => BASE64_STANDARD.encode(&digest.finalize().to_be_bytes()[8 - bytes..]),
             State::Sha1(digest) => BASE64_STANDARD.encode(digest.finalize()),
-            State::Sha256(digest) => BASE64_STANDARD.encode(digest.finalize()),
+            State::Sha256(digest) => BASE64_STANDARD.encode(digest.finish()),
         };
         Some(Checksum { algorithm: self.algorithm?, value })
     }
