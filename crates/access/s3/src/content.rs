@@ -79,24 +79,21 @@ impl Call {
         let file = self.fs.with_read_retries().open_pinned(entry.status.clone()).map_err(to_s3)?;
         let is_scarce = self.exchange.is_memory_scarce();
         let policy = if is_scarce { &FRUGAL_READ_AHEAD } else { &READ_AHEAD };
-        let at_once = policy.is_single_read(&range, entry.status.length);
-        let is_sliced =
-            is_scarce && !at_once && length <= READ_AHEAD.inner_bytes_max && entry.status.cached_percent == 100;
+        if policy.is_single_read(&range, entry.status.length) {
+            self.exchange.reserve(2 * length).await?;
+            let chunks = unless_replaced(file.into_chunks_at(range.start, length).await)?;
+            return Ok(chunks.map(|chunks| stream::iter(chunks).map(Ok).boxed()));
+        }
+        let is_sliced = is_scarce && length <= READ_AHEAD.inner_bytes_max && entry.status.cached_percent == 100;
         let mut chunks = if is_sliced {
             self.exchange.reserve(SLICED_BYTES).await?;
             slices(file, range)
         } else {
-            self.exchange.reserve(if at_once { 2 * length } else { STREAM_BYTES }).await?;
+            self.exchange.reserve(STREAM_BYTES).await?;
             chunks_of(RangeReader::new(file, range, policy))
         };
-        let first = match chunks.try_next().await.map_err(FileError::from) {
-            Err(error) if matches!(error.reason(), Reason::Stale | Reason::NotFound) => return Ok(None),
-            first => stream::iter(first.map_err(to_s3)?.map(Ok)),
-        };
-        if at_once {
-            return Ok(Some(first.boxed()));
-        }
-        Ok(Some(first.chain(chunks.map_err(to_s3)).boxed()))
+        let first = unless_replaced(chunks.try_next().await)?;
+        Ok(first.map(|first| stream::iter(first.map(Ok)).chain(chunks.map_err(to_s3)).boxed()))
     }
 
     /// Follows the commit of an object. `rights` is the result of [`Call::close_target`].
@@ -134,6 +131,14 @@ impl Call {
         let begun = self.begin_tagged(&target.path, &attributes, condition, write_type).await;
         let draft = begun.map_err(|error| write_error(self, error))?;
         Ok(Sink { rights: attributes.rights, ..Sink::new(draft, attributes.tags) })
+    }
+}
+
+/// Returns the result of a generation's first read, or `None` if the generation has been replaced.
+fn unless_replaced<T>(read: client::Result<T>) -> S3Result<Option<T>> {
+    match read.map_err(FileError::from) {
+        Err(error) if matches!(error.reason(), Reason::Stale | Reason::NotFound) => Ok(None),
+        read => read.map(Some).map_err(to_s3),
     }
 }
 
