@@ -198,9 +198,14 @@ impl Cli {
             _ => {}
         }
         let mut settings = Settings::load(&Inputs::of_process(self.define))?;
+        let mut mount_point = None;
         if let Some(directory) = &self.mount {
-            settings = place::mount_at(directory, &settings)?.settings;
+            let mount = place::mount_at(directory, &settings)?;
+            place::advise_through(&mount.mount_point);
+            settings = mount.settings;
+            mount_point = Some(mount.mount_point);
         }
+        let on_mount = |context| Context { mount_point, ..context };
         match self.command {
             Command::GetConf(args) => get_conf::run(&args, &settings),
             Command::ReadJournal(args) => read_journal::run(&args, &settings),
@@ -208,12 +213,14 @@ impl Cli {
             Command::RunUfsTests(args) => with_client(settings, async |_| Box::pin(ufs_tests::run(args)).await),
             Command::ValidateConf(_) => validate::run_conf(&settings),
             Command::ValidateEnv(args) => validate::run_env(&args, &settings),
-            Command::RunTests(args) => with_client(settings, async |context| run_tests::run(args, &context).await),
+            Command::RunTests(args) => {
+                with_client(settings, async |context| run_tests::run(&args, &on_mount(context)).await)
+            }
             Command::CollectInfo(args) => {
                 with_client(settings, async |context| collect_info::run(&args, &context).await)
             }
             Command::Doctor(args) => {
-                with_client(settings, async |context| Box::pin(fsadmin::doctor::run_at(args, &context)).await)
+                with_client(settings, async |context| Box::pin(fsadmin::doctor::run_at(args, &on_mount(context))).await)
             }
             Command::Master(args) => master::run(args, settings),
             Command::Worker(args) => worker::run(args, settings),
@@ -235,12 +242,12 @@ impl Cli {
             Command::Mount(args) => mount::run(&args, settings),
             Command::Umount(args) => umount::run(&args, &settings),
             Command::Fuse(command) => command.run(settings),
-            Command::Fs(command) => with_client(settings, async |context| command.run(&context).await),
+            Command::Fs(command) => with_client(settings, async |context| command.run(&on_mount(context)).await),
             Command::Ns(command) => with_client(settings, async |context| command.run(&context).await),
             Command::Limit(command) => with_client(settings, async |context| command.run(&context).await),
-            Command::Job(command) => with_client(settings, async |context| command.run(&context).await),
-            Command::Table(command) => with_client(settings, async |context| command.run(&context).await),
-            Command::Fsadmin(command) => with_client(settings, async |context| command.run(&context).await),
+            Command::Job(command) => with_client(settings, async |context| command.run(&on_mount(context)).await),
+            Command::Table(command) => with_client(settings, async |context| command.run(&on_mount(context)).await),
+            Command::Fsadmin(command) => with_client(settings, async |context| command.run(&on_mount(context)).await),
             Command::Completions(_) | Command::Version(_) | Command::Docs(_) => {
                 unreachable!("these commands are handled before the settings are loaded")
             }
@@ -261,9 +268,11 @@ fn with_client(settings: Settings, command: impl AsyncFnOnce(Context) -> Command
         eprintln!("goosefs: these settings are ignored or adjusted (`goosefs getConf` explains why): {keys}");
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context("cannot start threads")?;
-    let connection = Arc::<OnceCell<FileSystem>>::default();
-    let result = runtime.block_on(command(Context { settings, connection: connection.clone() }));
-    if let Some(fs) = connection.get() {
+    let context = Context::new(settings);
+    let result = runtime.block_on(command(context.clone()));
+    // A command that has failed may still have changed some files.
+    context.changes.forget();
+    if let Some(fs) = context.connection.get() {
         runtime.block_on(fs.report_fallback_reads());
     }
     result
@@ -273,12 +282,22 @@ fn with_client(settings: Settings, command: impl AsyncFnOnce(Context) -> Command
 #[derive(Clone)]
 pub struct Context {
     pub settings: Settings,
+    /// The mount whose cluster the settings describe.
+    pub mount_point: Option<PathBuf>,
     connection: Arc<OnceCell<FileSystem>>,
+    /// Shared by all contexts of a command.
+    changes: Arc<place::Changes>,
 }
 
 impl Context {
     pub fn new(settings: Settings) -> Context {
-        Context { settings, connection: Arc::default() }
+        Context { settings, mount_point: None, connection: Arc::default(), changes: Arc::default() }
+    }
+
+    /// Returns the context in which this command reaches the cluster of a mount.
+    fn through(&self, mount: &place::OnMount) -> Context {
+        let mount_point = Some(mount.mount_point.clone());
+        Context { mount_point, changes: self.changes.clone(), ..Context::new(mount.settings.clone()) }
     }
 
     /// Connects to the configured masters.
@@ -290,7 +309,6 @@ impl Context {
     ///
     /// Errors: the paths of this or an earlier call belong to different clusters.
     pub async fn connect_at(&self, paths: &[&PathArg]) -> anyhow::Result<FileSystem> {
-        assert!(paths.iter().all(|path| path.place.is_none()), "the command has not translated its paths");
         let connect = async || {
             let security = crate::settings::tls::start(&self.settings, rpc::security::Role::User)?;
             Box::pin(target::connect(&self.settings, &security, paths)).await
@@ -308,13 +326,11 @@ pub struct PathArg {
     pub path: GfsPath,
     /// Restricts wildcard matches to directories.
     pub trailing_slash: bool,
-    /// What the user has named instead, until [`place::translate`] has found its path.
-    place: Option<Box<place::Place>>,
 }
 
 impl From<GfsPath> for PathArg {
     fn from(path: GfsPath) -> PathArg {
-        PathArg { masters: Vec::new(), path, trailing_slash: false, place: None }
+        PathArg { masters: Vec::new(), path, trailing_slash: false }
     }
 }
 
@@ -340,7 +356,6 @@ impl std::str::FromStr for PathArg {
             masters,
             path: GfsPath::parse(path).map_err(|e| e.to_string())?,
             trailing_slash: path.ends_with('/'),
-            place: None,
         })
     }
 }

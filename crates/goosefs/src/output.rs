@@ -57,10 +57,12 @@ pub fn micros(micros: u64) -> String {
 /// Formats rows as left-aligned columns that are as wide as their widest cell and two spaces apart. Lines have no
 /// trailing whitespace.
 pub fn columns(rows: &[Vec<String>]) -> String {
+    let escape = |row: &Vec<String>| row.iter().cloned().map(crate::streams::one_line).collect();
+    let rows: Vec<Vec<String>> = rows.iter().map(escape).collect();
     let width = |column: usize| rows.iter().filter_map(|row| row.get(column)).map(|c| c.chars().count()).max();
     let widths: Vec<usize> = (0..).map_while(width).collect();
     let mut out = String::new();
-    for row in rows {
+    for row in &rows {
         let mut line = String::new();
         for (column, cell) in row.iter().enumerate() {
             let pad = widths[column] + 2;

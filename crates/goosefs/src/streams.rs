@@ -17,9 +17,15 @@ macro_rules! print {
     ($($argument:tt)*) => { $crate::streams::write_output(format_args!($($argument)*)) };
 }
 
+/// Prints one line, as [`format_line`] formats it. Text of several lines needs `print`.
 macro_rules! println {
     () => { print!("\n") };
-    ($($argument:tt)*) => { print!("{}\n", format_args!($($argument)*)) };
+    ($($argument:tt)*) => { print!("{}", format_line!($($argument)*)) };
+}
+
+/// Formats one line of the standard output, with its line break. See [`one_line`].
+macro_rules! format_line {
+    ($($argument:tt)*) => { $crate::streams::one_line(std::fmt::format(format_args!($($argument)*))) + "\n" };
 }
 
 macro_rules! eprint {
@@ -28,7 +34,7 @@ macro_rules! eprint {
 
 macro_rules! eprintln {
     () => { eprint!("\n") };
-    ($($argument:tt)*) => { eprint!("{}\n", format_args!($($argument)*)) };
+    ($($argument:tt)*) => { $crate::streams::write_error_line(format_args!($($argument)*)) };
 }
 
 /// A stream of text. On a terminal, it escapes all control characters but line breaks and tabs.
@@ -59,7 +65,7 @@ pub fn stdout() -> TextStream<Stdout> {
     TextStream { stream: io::stdout(), is_terminal: *IS_OUTPUT_TERMINAL }
 }
 
-/// Returns a line of a listing. On a terminal, a line break within a name must not look like another entry.
+/// Returns text that takes one line on a terminal, where a line break within a name would look like another entry.
 pub fn one_line(line: String) -> String {
     if *IS_OUTPUT_TERMINAL { types::printable(&line) } else { line }
 }
@@ -75,6 +81,12 @@ pub fn write_error(text: Arguments<'_>) {
     let text = crate::secrets::hide(&text.to_string());
     // There is no other place to report a failure.
     TextStream { stream: io::stderr(), is_terminal: io::stderr().is_terminal() }.write_all(text.as_bytes()).ok();
+}
+
+pub fn write_error_line(line: Arguments<'_>) {
+    let line = line.to_string();
+    let line = if io::stderr().is_terminal() { types::printable(&line) } else { line };
+    eprint!("{line}\n");
 }
 
 /// Keeps lost output from changing the exit status. A server's output is only a notice.

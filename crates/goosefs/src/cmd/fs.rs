@@ -23,7 +23,7 @@ mod ls;
 mod many;
 mod mkdir;
 mod mv;
-mod operands;
+pub(super) mod operands;
 pub(super) mod persist;
 mod pin;
 mod rm;
@@ -45,6 +45,7 @@ pub(super) mod wildcard;
 
 use super::{CommandResult, Context};
 use client::jobs::JobKind;
+use operands::run_each;
 
 /// Read, write and manage files
 #[derive(clap::Subcommand, Debug)]
@@ -162,15 +163,18 @@ pub enum Command {
 }
 
 impl Command {
-    /// Runs the command once, without expanding wildcards in its path arguments.
-    async fn run_once(&self, context: &Context) -> CommandResult {
+    pub async fn run(&self, context: &Context) -> CommandResult {
+        Box::pin(self.dispatch(context)).await
+    }
+
+    async fn dispatch(&self, context: &Context) -> CommandResult {
         match self {
             Command::Cat(args) => cat::run(args, context).await,
-            Command::CheckConsistency(args) => check_consistency::run(args, context).await,
-            Command::Checksum(args) => checksum::run(args, context).await,
-            Command::Chgrp(args) => args.run(context).await,
-            Command::Chmod(args) => args.run(context).await,
-            Command::Chown(args) => args.run(context).await,
+            Command::CheckConsistency(args) => run_each(check_consistency::run, args, &args.path, context).await,
+            Command::Checksum(args) => run_each(checksum::run, args, &args.path, context).await,
+            Command::Chgrp(args) => run_each(attributes::ChgrpArgs::run, args, &args.path, context).await,
+            Command::Chmod(args) => run_each(attributes::ChmodArgs::run, args, &args.path, context).await,
+            Command::Chown(args) => run_each(attributes::ChownArgs::run, args, &args.path, context).await,
             Command::CopyFromLocal(args) => cp::run_from_local(args, context).await,
             Command::CopyToLocal(args) => cp::run_to_local(args, context).await,
             Command::Count(args) => count::run(args, context).await,
@@ -187,11 +191,11 @@ impl Command {
             Command::GetTtl(args) => ttl::run_get(args, context).await,
             Command::GetUsedBytes(args) => totals::run_used(args, context).await,
             Command::Grant(args) => grant::run(args, context).await,
-            Command::Head(args) => head::run(args, context).await,
+            Command::Head(args) => run_each(head::run, args, &args.path, context).await,
             Command::Leader(args) => leader::run(args, context).await,
             Command::Load(args) => load::run(args, context).await,
             Command::LoadMetadata(args) => load_metadata::run(args, context).await,
-            Command::Location(args) => location::run(args, context).await,
+            Command::Location(args) => run_each(location::run, args, &args.path, context).await,
             Command::Ls(args) => ls::run(args, context).await,
             Command::MasterInfo(args) => leader::run_info(args, context).await,
             Command::Mkdir(args) => mkdir::run(args, context).await,
@@ -200,16 +204,16 @@ impl Command {
             Command::Pin(args) => pin::run(args, context).await,
             Command::Rm(args) => rm::run(args, context).await,
             Command::Setfacl(args) => setfacl::run(args, context).await,
-            Command::SetTtl(args) => ttl::run_set(args, context).await,
-            Command::StartSync(args) => sync::run_start(args, context).await,
-            Command::SetReplication(args) => set_replication::run(args, context).await,
-            Command::Stat(args) => stat::run(args, context).await,
+            Command::SetTtl(args) => run_each(ttl::run_set, args, &args.path, context).await,
+            Command::StartSync(args) => run_each(sync::run_start, args, &args.path, context).await,
+            Command::SetReplication(args) => run_each(set_replication::run, args, &args.path, context).await,
+            Command::Stat(args) => run_each(stat::run, args, &args.path, context).await,
             Command::StopSync(args) => sync::run_stop(args, context).await,
-            Command::Tail(args) => tail::run(args, context).await,
-            Command::Test(args) => test::run(args, context).await,
+            Command::Tail(args) => run_each(tail::run, args, &args.path, context).await,
+            Command::Test(args) => run_each(test::run, args, &args.path, context).await,
             Command::Touch(args) => touch::run(args, context).await,
             Command::Unpin(args) => pin::run_unpin(args, context).await,
-            Command::UnsetTtl(args) => ttl::run_unset(args, context).await,
+            Command::UnsetTtl(args) => run_each(ttl::run_unset, args, &args.path, context).await,
             Command::Verify(args) => verify::run(args, context).await,
         }
     }

@@ -101,7 +101,7 @@ fn check(fsck: &Fsck, json: bool) -> anyhow::Result<CheckTotals> {
             totals.repairable += u64::from(finding.is_repairable);
             let written = match json {
                 true => writeln!(out, "{}", to_json(finding)),
-                false => writeln!(out, "{}: {}\n    {}", finding.kind, finding.what, finding.advice),
+                false => writeln!(out, "{}    {}", format_line!("{}: {}", finding.kind, finding.what), finding.advice),
             };
             write_error = write_error.take().or(written.err());
         },

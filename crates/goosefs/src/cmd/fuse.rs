@@ -69,8 +69,8 @@ pub(super) fn describe_losses(mounted: &Mounted, lost: LostWrites) -> String {
     if lost.count == 0 {
         return String::new();
     }
-    let last = lost.last.map(|last| format!(", the last to {}", last.escape_debug())).unwrap_or_default();
-    format!("lost writes at {}: {}{last}; see the mount's log\n", mounted.mount_point.display(), lost.count)
+    let last = lost.last.map(|last| format!(", the last to {}", types::printable(&last))).unwrap_or_default();
+    format_line!("lost writes at {}: {}{last}; see the mount's log", mounted.mount_point.display(), lost.count)
 }
 
 fn stat(json: bool) -> anyhow::Result<()> {

@@ -45,15 +45,15 @@ impl Command {
         let text = match self {
             Command::Add { group, users } => {
                 fs.add_to_group(&group, &users).await?;
-                format!("Group {group}: added {} user(s)\n", users.len())
+                format_line!("Group {group}: added {} user(s)", users.len())
             }
             Command::Remove { group, users } if users.is_empty() => {
                 fs.remove_group(&group).await?;
-                format!("Group {group} removed\n")
+                format_line!("Group {group} removed")
             }
             Command::Remove { group, users } => {
                 fs.remove_from_group(&group, &users).await?;
-                format!("Group {group}: removed {} user(s)\n", users.len())
+                format_line!("Group {group}: removed {} user(s)", users.len())
             }
             Command::Ls { group, json } => list(&fs, group.as_deref(), json).await?,
         };

@@ -6,7 +6,8 @@ pub(super) mod submit;
 
 pub(super) use list::report;
 
-use super::{CommandResult, Context, PathArg, place};
+use super::place::{self, Operands, Place};
+use super::{CommandResult, Context};
 use client::jobs::{JobKind, JobState, NewJob};
 use serde_json::json;
 use std::process::ExitCode;
@@ -67,7 +68,7 @@ pub struct JobArgs {
 #[derive(clap::Args, Debug)]
 pub struct TreeArgs {
     #[arg(required = true, value_name = "PATH", value_parser = place::explicit)]
-    paths: Vec<PathArg>,
+    paths: Vec<Place>,
     #[command(flatten)]
     options: Options,
 }
@@ -98,13 +99,9 @@ impl Command {
 }
 
 impl TreeArgs {
-    async fn submit(mut self, kind: JobKind, force: bool, context: &Context) -> CommandResult {
-        let context = place::translate(self.paths.iter_mut().collect(), context).await?;
-        let fs = context.connect_at(&self.paths.iter().collect::<Vec<_>>()).await?;
-        let mut paths = Vec::new();
-        for path in &self.paths {
-            paths.extend(super::fs::wildcard::existing(&fs, path).await?.iter().map(ToString::to_string));
-        }
+    async fn submit(self, kind: JobKind, force: bool, context: &Context) -> CommandResult {
+        let Operands { fs, paths, .. } = super::fs::operands::existing(&self.paths, context).await?;
+        let paths = paths.iter().map(|path| path.path.to_string()).collect();
         self.options.submit(&fs, NewJob { kind: kind.into(), paths, force, ..NewJob::default() }).await
     }
 }

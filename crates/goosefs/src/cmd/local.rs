@@ -191,7 +191,7 @@ async fn serve(
     let served = match wait_for_registration(&master, &worker).await.and(first_steps) {
         Ok(first_steps) => {
             let welcome = welcome_message(&master, &worker, scheme, &s3, &root_ufs, &directory);
-            println!("{welcome}\n{first_steps}\nStop with Ctrl-C.");
+            print!("{welcome}\n{first_steps}\nStop with Ctrl-C.\n");
             stop.wait(master.failed()).await
         }
         Err(error) => Err(error),

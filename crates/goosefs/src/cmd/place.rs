@@ -1,12 +1,16 @@
 //! Operands that name data in the user's own terms: a GooseFS path, a local path on a mount, or a store's URI.
 //!
-//! A path that exists in the configured cluster always means that cluster. Commands that change files translate only an
-//! explicit `file:///PATH`, so that no script begins to delete from a mount.
+//! Every operand is parsed as a [`Place`], and [`Place::locate`] finds its cluster and its GooseFS path.
+//!
+//! A path that exists in the configured cluster always means that cluster. Commands that change files take a mount's
+//! path only as an explicit `file:///PATH`, so that no script begins to delete from a mount.
 
+mod changes;
 mod mounts;
 mod stores;
 
-pub use mounts::{describe_cluster, mount_at, on_mount, resolve};
+pub use changes::{Changes, check_write_type, prepare_change};
+pub use mounts::{OnMount, describe_cluster, mount_at, on_mount, resolve};
 pub use stores::find_store;
 
 use super::fs::wildcard;
@@ -17,15 +21,27 @@ use anyhow::{Context as _, ensure};
 use client::FileSystem;
 use rustix::fs::{StatVfsMountFlags, statvfs};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use tokio::net::TcpStream;
 use types::GfsPath;
 use ufs::{Scheme, StoreUri};
 
 pub const HELP: &str = "A GooseFS path, a local path on a mount, or the URI of a mounted store";
 
+/// The mount through which this command has reached its cluster.
+static MOUNT_POINT: OnceLock<PathBuf> = OnceLock::new();
+
+/// An operand as the user has typed it. Commands that change no file parse it with `FromStr`.
 #[derive(Clone, Debug)]
-pub enum Place {
+pub struct Place {
+    kind: Kind,
+    trailing_slash: bool,
+    /// Whether the command may change the files there.
+    is_changed: bool,
+}
+
+#[derive(Clone, Debug)]
+enum Kind {
     Cluster(PathArg),
     /// A local path that cannot be a GooseFS path, because it is relative or begins with `file://`.
     Mount(PathBuf),
@@ -40,53 +56,72 @@ pub enum Place {
 pub struct Located {
     pub context: Context,
     pub path: PathArg,
-    /// The mount through which the path was found.
-    pub mount_point: Option<PathBuf>,
+}
+
+/// A located operand, and the connection to its cluster.
+pub struct Operand {
+    pub fs: FileSystem,
+    pub path: PathArg,
+}
+
+/// The located operands of a command that works on one cluster.
+pub struct Operands {
+    pub context: Context,
+    pub fs: FileSystem,
+    pub paths: Vec<PathArg>,
 }
 
 pub fn is_cluster_uri(text: &str) -> bool {
     text.starts_with("gfs://") || text.starts_with("goosefs://")
 }
 
+/// Makes [`program`] name a mount. Only the first call counts.
+pub fn advise_through(mount_point: &Path) {
+    MOUNT_POINT.get_or_init(|| mount_point.to_owned());
+}
+
+/// Returns the beginning of an advised command, so that it reaches the same cluster as this one.
+pub fn program() -> String {
+    match MOUNT_POINT.get() {
+        Some(mount_point) => format!("goosefs --mount {}", types::shell_word(mount_point)),
+        None => "goosefs".to_owned(),
+    }
+}
+
 impl std::str::FromStr for Place {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Place, String> {
-        if is_cluster_uri(text) {
-            return text.parse().map(Place::Cluster);
-        }
-        if text.contains("://") && !text.starts_with('/') {
+        let kind = if is_cluster_uri(text) {
+            Kind::Cluster(text.parse()?)
+        } else if text.contains("://") && !text.starts_with('/') {
             let uri = StoreUri::parse(text).map_err(|error| error.to_string())?;
             let is_on_mount = uri.scheme == Scheme::Local && mounts::contain(uri.base.as_ref());
-            return Ok(if is_on_mount { Place::Mount(uri.base.into()) } else { Place::Store(uri) });
-        }
-        if !mounts::contain(text.as_ref()) {
-            return text.parse().map(Place::Cluster);
-        }
-        Ok(text.parse().map_or_else(|_| Place::Mount(text.into()), Place::ClusterOrMount))
+            if is_on_mount { Kind::Mount(uri.base.into()) } else { Kind::Store(uri) }
+        } else if mounts::contain(text.as_ref()) {
+            text.parse().map_or_else(|_| Kind::Mount(text.into()), Kind::ClusterOrMount)
+        } else {
+            Kind::Cluster(text.parse()?)
+        };
+        Ok(Place::new(kind, text))
     }
 }
 
-/// Parses the operand of a command that changes no file. The command must call [`translate`].
-pub fn any(text: &str) -> Result<PathArg, String> {
-    Ok(match text.parse()? {
-        Place::Cluster(path) => path,
-        place => untranslated(place, text),
-    })
-}
-
-/// Like [`any`], for a command whose answer decides whether a script changes a path. An absolute path then has the
+/// Parses the operand of a command whose answer decides whether a script changes a path. An absolute path then has the
 /// same meaning in both commands.
-pub fn any_but_absolute(text: &str) -> Result<PathArg, String> {
-    if text.starts_with('/') { text.parse() } else { any(text) }
+pub fn any_but_absolute(text: &str) -> Result<Place, String> {
+    if text.starts_with('/') { Ok(Place::new(Kind::Cluster(text.parse()?), text)) } else { text.parse() }
 }
 
-/// Parses the operand of a command that changes files. The command must call [`translate`].
-pub fn explicit(text: &str) -> Result<PathArg, String> {
-    if !text.starts_with("file://") {
-        return text.parse();
-    }
-    let local = PathBuf::from(StoreUri::parse(text).map_err(|error| error.to_string())?.base);
+/// Parses the operand of a command that changes files.
+pub fn explicit(text: &str) -> Result<Place, String> {
+    let kind =
+        if text.starts_with("file://") { Kind::Entry(writable_entry(text)?) } else { Kind::Cluster(text.parse()?) };
+    Ok(Place { is_changed: true, ..Place::new(kind, text) })
+}
+
+fn writable_entry(uri: &str) -> Result<PathBuf, String> {
+    let local = PathBuf::from(StoreUri::parse(uri).map_err(|error| error.to_string())?.base);
     let directory = resolve(local.parent().unwrap_or(&local)).map_err(|error| error.to_string())?;
     let entry = directory.join(local.file_name().unwrap_or_default());
     let mounted = Mounted::containing(&entry).ok_or("it is not on a GooseFS mount; `goosefs fuse stat` lists them")?;
@@ -95,52 +130,56 @@ pub fn explicit(text: &str) -> Result<PathArg, String> {
     if usage.f_flag.contains(StatVfsMountFlags::RDONLY) {
         return Err("it is on a read-only mount".to_owned());
     }
-    Ok(untranslated(Place::Entry(entry), text))
-}
-
-fn untranslated(place: Place, text: &str) -> PathArg {
-    PathArg { place: Some(Box::new(place)), trailing_slash: text.ends_with('/'), ..GfsPath::root().into() }
-}
-
-/// Replaces each operand by its GooseFS path, and returns the context that reaches their one cluster.
-pub async fn translate(operands: Vec<&mut PathArg>, context: &Context) -> anyhow::Result<Context> {
-    let mut chosen: Option<Context> = None;
-    for operand in operands {
-        let mut own = context.clone();
-        if let Some(place) = operand.place.take() {
-            let located = Box::pin(place.locate(context)).await?;
-            *operand = PathArg { trailing_slash: operand.trailing_slash, ..located.path };
-            own = located.context;
-        }
-        let first = chosen.get_or_insert_with(|| own.clone());
-        ensure!(
-            first.settings.flags() == own.settings.flags(),
-            "{} is not in the same cluster as the first path; on a mount, write each path as file:///PATH",
-            operand.path
-        );
-    }
-    Ok(chosen.unwrap_or_else(|| context.clone()))
+    Ok(entry)
 }
 
 impl Place {
+    fn new(kind: Kind, text: &str) -> Place {
+        Place { kind, trailing_slash: text.ends_with('/'), is_changed: false }
+    }
+
+    /// Returns the URI if the user has named a store.
+    pub fn store_uri(&self) -> Option<&StoreUri> {
+        let Kind::Store(uri) = &self.kind else { return None };
+        Some(uri)
+    }
+
     /// Finds the cluster and the path. It leaves `context` unconnected.
     pub async fn locate(&self, context: &Context) -> anyhow::Result<Located> {
-        let settings = &context.settings;
+        let mut located = Box::pin(self.kind.locate(context)).await?;
+        located.path.trailing_slash = self.trailing_slash;
+        if let Some(mount_point) = &located.context.mount_point {
+            advise_through(mount_point);
+        }
+        if self.is_changed {
+            prepare_change(&located.path.path, &located.context)?;
+        }
+        Ok(located)
+    }
+
+    /// Locates the only operand of a command, and connects to its cluster.
+    pub async fn connect(&self, context: &Context) -> anyhow::Result<Operand> {
+        let Located { context, path } = self.locate(context).await?;
+        let fs = context.connect_at(&[&path]).await?;
+        Ok(Operand { fs, path })
+    }
+}
+
+impl Kind {
+    async fn locate(&self, context: &Context) -> anyhow::Result<Located> {
         match self {
-            Place::Cluster(path) => Ok(Located { context: context.clone(), path: path.clone(), mount_point: None }),
-            Place::Mount(local) => through_mount(local, &resolve(local)?, settings),
-            Place::Entry(local) => through_mount(local, local, settings),
-            Place::ClusterOrMount(path) => {
+            Kind::Cluster(path) => Ok(Located { context: context.clone(), path: path.clone() }),
+            Kind::Mount(local) => through_mount(local, &resolve(local)?, context),
+            Kind::Entry(local) => through_mount(local, local, context),
+            Kind::ClusterOrMount(path) => {
                 let local = path.path.as_str();
                 let remedy = || format!("cannot look for {local} in the cluster (for the mount, write file://{local})");
-                if Box::pin(exists_in_cluster(path, settings)).await.with_context(remedy)? {
-                    return Ok(Located { context: context.clone(), path: path.clone(), mount_point: None });
+                if Box::pin(exists_in_cluster(path, &context.settings)).await.with_context(remedy)? {
+                    return Ok(Located { context: context.clone(), path: path.clone() });
                 }
-                let mut located = through_mount(local.as_ref(), &resolve(local.as_ref())?, settings)?;
-                located.path.trailing_slash = path.trailing_slash;
-                Ok(located)
+                through_mount(local.as_ref(), &resolve(local.as_ref())?, context)
             }
-            Place::Store(uri) => {
+            Kind::Store(uri) => {
                 let found = Box::pin(find_store(uri, context)).await?;
                 found.with_context(|| {
                     format!("{uri} is not mounted; see `goosefs ns ls`, or mount it with `goosefs mount`")
@@ -150,43 +189,68 @@ impl Place {
     }
 }
 
+/// Locates all places, and connects to their cluster. Errors: they are in different clusters.
+pub async fn connect(places: &[Place], context: &Context) -> anyhow::Result<Operands> {
+    let located = locate_all(places, context).await?;
+    let context = located.first().map_or(context, |first| &first.context).clone();
+    let mut paths = Vec::new();
+    for next in located {
+        ensure!(
+            shares_connection(&next.context, &context),
+            "{} is not in the same cluster as the first path; on a mount, write each path as file:///PATH",
+            next.path.path
+        );
+        paths.push(next.path);
+    }
+    let fs = context.connect_at(&paths.iter().collect::<Vec<_>>()).await?;
+    Ok(Operands { context, fs, paths })
+}
+
 /// An existing path, or a pattern without matches, and a connection to its cluster.
 pub struct Match {
     pub fs: FileSystem,
     pub path: GfsPath,
 }
 
-/// Locates all places, and expands their wildcards.
+/// Locates all places, which may be on several mounts, and expands their wildcards.
 pub async fn expand(places: &[Place], context: &Context) -> anyhow::Result<Vec<Match>> {
-    let mut located: Vec<Located> = Vec::new();
-    for place in places {
-        let mut next = place.locate(context).await?;
-        // A shell's wildcard yields many paths on one mount, which share a connection.
-        if let Some(last) = located.last().filter(|last| last.context.settings.flags() == next.context.settings.flags())
-        {
-            next.context = last.context.clone();
-        }
-        located.push(next);
-    }
+    let located = locate_all(places, context).await?;
     // The GooseFS paths choose their cluster together, as in every other command.
-    let untranslated = located.iter().filter(|it| Arc::ptr_eq(&it.context.connection, &context.connection));
-    let paths: Vec<&PathArg> = untranslated.map(|it| &it.path).collect();
+    let in_cluster = located.iter().filter(|it| shares_connection(&it.context, context));
+    let paths: Vec<&PathArg> = in_cluster.map(|it| &it.path).collect();
     if !paths.is_empty() {
         context.connect_at(&paths).await?;
     }
     let mut matches = Vec::new();
-    for Located { context, path, .. } in &located {
+    for Located { context, path } in &located {
         let fs = context.connect().await?;
         matches.extend(wildcard::existing(&fs, path).await?.into_iter().map(|path| Match { fs: fs.clone(), path }));
     }
     Ok(matches)
 }
 
-fn through_mount(local: &Path, resolved: &Path, settings: &Settings) -> anyhow::Result<Located> {
-    let mount = on_mount(resolved, settings)?.with_context(|| format!("{} leads out of its mount", local.display()))?;
-    let trailing_slash = local.as_os_str().as_encoded_bytes().ends_with(b"/");
-    let path = PathArg { trailing_slash, ..mount.path.into() };
-    Ok(Located { context: Context::new(mount.settings), path, mount_point: Some(mount.mount_point) })
+async fn locate_all(places: &[Place], context: &Context) -> anyhow::Result<Vec<Located>> {
+    let mut located: Vec<Located> = Vec::new();
+    for place in places {
+        let mut next = place.locate(context).await?;
+        // A shell's wildcard yields many paths on one mount, which share a connection.
+        if let Some(last) = located.last().filter(|last| last.context.settings.flags() == next.context.settings.flags())
+        {
+            next.context.connection = last.context.connection.clone();
+        }
+        located.push(next);
+    }
+    Ok(located)
+}
+
+fn shares_connection(first: &Context, second: &Context) -> bool {
+    Arc::ptr_eq(&first.connection, &second.connection)
+}
+
+fn through_mount(local: &Path, resolved: &Path, context: &Context) -> anyhow::Result<Located> {
+    let mount = on_mount(resolved, &context.settings)?;
+    let mount = mount.with_context(|| format!("{} leads out of its mount", local.display()))?;
+    Ok(Located { context: context.through(&mount), path: mount.path.into() })
 }
 
 async fn exists_in_cluster(path: &PathArg, settings: &Settings) -> anyhow::Result<bool> {

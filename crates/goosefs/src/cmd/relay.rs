@@ -27,7 +27,7 @@ pub struct Args {
 pub fn run(args: Args, settings: Settings) -> CommandResult {
     let directory = args.dir.unwrap_or_else(|| default_directory(&settings, args.port));
     let config = RelayConfig { port: args.port, directory, secret_file: args.secret_file };
-    let context = Context { settings: settings.clone(), connection: Default::default() };
+    let context = Context::new(settings.clone());
     role::run("relay", args.server.log_dir.as_deref(), &settings, || Ok(serve(config, context)))
 }
 

@@ -1,8 +1,9 @@
 //! `goosefs runTests`: writes, renames, reads and deletes a file with each write type.
 
 use super::checklist::Checklist;
+use super::place::{self, Located, Place};
 use super::role::StopSignals;
-use super::{CommandResult, Context, PathArg, place};
+use super::{CommandResult, Context};
 use anyhow::{Context as _, ensure};
 use client::{FileSystem, MakeDirectory, Remove, WriteOptions};
 use rpc::SystemEntropy;
@@ -18,20 +19,21 @@ const WRITE_TYPES: [WriteType; 3] = [WriteType::MustCache, WriteType::CacheThrou
 pub struct Args {
     /// An existing directory to test in
     #[arg(long, value_name = "PATH", default_value = "/", value_parser = place::explicit)]
-    directory: PathArg,
+    directory: Place,
 }
 
-pub async fn run(mut args: Args, context: &Context) -> CommandResult {
-    let context = place::translate(vec![&mut args.directory], context).await?;
-    let fs = context.connect_at(&[&args.directory]).await?;
-    let scratch = args.directory.path.join(&Name::new(&format!("goosefs-tests-{:016x}", SystemEntropy.next_u64()))?)?;
+pub async fn run(args: &Args, context: &Context) -> CommandResult {
+    let Located { context, path: directory } = args.directory.locate(context).await?;
+    let fs = context.connect_at(&[&directory]).await?;
+    let is_allowed = |write_type: &WriteType| place::check_write_type(Some(*write_type), &context.settings).is_ok();
+    let scratch = directory.path.join(&Name::new(&format!("goosefs-tests-{:016x}", SystemEntropy.next_u64()))?)?;
     let mut stop = StopSignals::listen()?;
     let options = MakeDirectory { recursive: false, allow_exists: false, mode: Mode::new(0o755) };
     fs.make_directory(&scratch, options).await.context("the tests need a writable --directory")?;
     // Nothing is printed before the cleanup, which a closed pipe would prevent.
     let mut outcomes = Vec::new();
     let tests = async {
-        for write_type in WRITE_TYPES {
+        for write_type in WRITE_TYPES.into_iter().filter(is_allowed) {
             outcomes.push((write_type, Box::pin(round_trip(&fs, &scratch, write_type)).await));
         }
     };

@@ -53,7 +53,7 @@ impl Command {
             Command::Attachdb(args) => attach::run(args, &fs).await,
             Command::Detachdb { db } => {
                 fs.detach_database(&db).await?;
-                print(&format!("Database {db} detached\n"))
+                print(&format_line!("Database {db} detached"))
             }
             Command::Ls(args) => ls::run(args, &fs).await,
             Command::Sync { db } => {

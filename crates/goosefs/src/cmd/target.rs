@@ -2,17 +2,23 @@
 //!
 //! An address in a path is never ignored: the command uses that cluster, or fails before it changes anything.
 
-use super::PathArg;
+use super::{PathArg, mount};
 use crate::settings::{Settings, Source, network};
 use anyhow::ensure;
 use client::{ClientOptions, FileSystem};
 use rpc::security::Security;
+use types::WriteType;
 
 type Address = (String, u16);
 
 /// Connects to the one cluster that all `paths` belong to.
 pub async fn connect(settings: &Settings, security: &Security, paths: &[&PathArg]) -> anyhow::Result<FileSystem> {
     let mut options = crate::settings::client::options(settings)?;
+    if mount::is_private(settings) {
+        // Nothing would upload a file that stays in the cache of a store's mount.
+        let through = options.client.write_type.filter(|write_type| write_type.is_through());
+        options.client.write_type = through.or(Some(WriteType::CacheThrough));
+    }
     if let Some(named) = paths.iter().find(|path| !path.masters.is_empty()) {
         let configured = match options.zookeeper {
             // The address in the path needs no ZooKeeper, so an outage of it is no reason to fail.

@@ -239,8 +239,9 @@ fn text_report(report: &Report) -> String {
         report += &format!("Fallbacks:\n  {}\n\n", describe_fallbacks(fallbacks).join("\n  "));
     }
     for (name, failure) in results {
-        report +=
-            &failure.as_ref().map_or_else(|| format!("PASS  {name}\n"), |error| format!("FAIL  {name}: {error}\n"));
+        report += &failure
+            .as_ref()
+            .map_or_else(|| format_line!("PASS  {name}"), |error| format_line!("FAIL  {name}: {error}"));
     }
     let failed = results.iter().filter(|(_, failure)| failure.is_some()).count();
     report + &format!("\n{} passed, {failed} failed\n", results.len() - failed)

@@ -42,11 +42,11 @@ impl Command {
         let text = match self {
             Command::Disable { name } => {
                 fs.disable_user(&name).await?;
-                format!("User {name} disabled\n")
+                format_line!("User {name} disabled")
             }
             Command::Enable { name } => {
                 fs.enable_user(&name).await?;
-                format!("User {name} enabled\n")
+                format_line!("User {name} enabled")
             }
             Command::Show { name, json: true } => document(&name, &fs.user_info(&name).await?).to_string() + "\n",
             Command::Show { name, json: false } => describe(&name, fs.user_info(&name).await?),
@@ -81,7 +81,7 @@ fn describe(name: &str, user: UserInfo) -> String {
         text += &format!("\n{}", output::columns(&rows));
     }
     if user.omitted_holdings > 0 {
-        text += &format!("and {} more\n", user.omitted_holdings);
+        text += &format_line!("and {} more", user.omitted_holdings);
     }
     text
 }

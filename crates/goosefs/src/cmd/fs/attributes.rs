@@ -1,10 +1,11 @@
 //! `goosefs fs chmod`, `chown` and `chgrp`
 
-use crate::cmd::{CommandResult, Context, PathArg, account_names, place};
-use client::SetAttributes;
+use crate::cmd::place::{self, Place};
+use crate::cmd::{CommandResult, account_names};
 use client::files::Change;
+use client::{FileSystem, SetAttributes};
 use std::process::ExitCode;
-use types::Mode;
+use types::{GfsPath, Mode};
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Example:\n  goosefs fs chmod -R 750 /data")]
@@ -13,7 +14,7 @@ pub struct ChmodArgs {
     #[arg(value_parser = parse_mode)]
     mode: Mode,
     #[arg(value_name = "PATH", value_parser = place::explicit)]
-    pub(super) path: PathArg,
+    pub(super) path: Place,
     /// Apply recursively
     #[arg(short = 'R', long)]
     recursive: bool,
@@ -26,7 +27,7 @@ pub struct ChownArgs {
     #[arg(value_name = "OWNER[:GROUP]", value_parser = parse_owner)]
     owner: (String, Option<String>),
     #[arg(value_name = "PATH", value_parser = place::explicit)]
-    pub(super) path: PathArg,
+    pub(super) path: Place,
     /// Apply recursively
     #[arg(short = 'R', long)]
     recursive: bool,
@@ -37,7 +38,7 @@ pub struct ChownArgs {
 pub struct ChgrpArgs {
     group: String,
     #[arg(value_name = "PATH", value_parser = place::explicit)]
-    pub(super) path: PathArg,
+    pub(super) path: Place,
     /// Apply recursively
     #[arg(short = 'R', long)]
     recursive: bool,
@@ -60,9 +61,7 @@ pub(super) fn parse_owner(text: &str) -> Result<(String, Option<String>), String
 }
 
 impl ChmodArgs {
-    pub async fn run(&self, context: &Context) -> CommandResult {
-        let fs = context.connect_at(&[&self.path]).await?;
-        let path = &self.path.path;
+    pub async fn run(&self, fs: &FileSystem, path: &GfsPath) -> CommandResult {
         let mode = Some(self.mode);
         // Every release serves the official request, but it carries only the nine permission bits.
         if self.mode.bits() <= 0o777 {
@@ -79,28 +78,28 @@ impl ChmodArgs {
 }
 
 impl ChownArgs {
-    pub async fn run(&self, context: &Context) -> CommandResult {
+    pub async fn run(&self, fs: &FileSystem, path: &GfsPath) -> CommandResult {
         let (owner, group) = self.owner.clone();
-        let mut message = format!("Changed owner of {} to {owner}", self.path.path);
+        let mut message = format!("Changed owner of {path} to {owner}");
         if let Some(group) = &group {
-            message = format!("Changed owner:group of {} to {owner}:{group}", self.path.path);
+            message = format!("Changed owner:group of {path} to {owner}:{group}");
         }
         let change = SetAttributes { owner: Some(owner), group, recursive: self.recursive, ..SetAttributes::default() };
-        set(context, &self.path, change, message).await
+        set(fs, path, change, message).await
     }
 }
 
 impl ChgrpArgs {
-    pub async fn run(&self, context: &Context) -> CommandResult {
+    pub async fn run(&self, fs: &FileSystem, path: &GfsPath) -> CommandResult {
         let group = account_names::unescape(&self.group);
-        let message = format!("Changed group of {} to {group}", self.path.path);
+        let message = format!("Changed group of {path} to {group}");
         let change = SetAttributes { group: Some(group), recursive: self.recursive, ..SetAttributes::default() };
-        set(context, &self.path, change, message).await
+        set(fs, path, change, message).await
     }
 }
 
-async fn set(context: &Context, path: &PathArg, change: SetAttributes, message: String) -> CommandResult {
-    context.connect_at(&[path]).await?.set_attributes(&path.path, change).await?;
+async fn set(fs: &FileSystem, path: &GfsPath, change: SetAttributes, message: String) -> CommandResult {
+    fs.set_attributes(path, change).await?;
     println!("{message}");
     Ok(ExitCode::SUCCESS)
 }

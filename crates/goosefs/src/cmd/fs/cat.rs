@@ -1,6 +1,8 @@
 //! `goosefs fs cat`
 
-use crate::cmd::{CommandResult, Context, PathArg, place};
+use super::operands;
+use crate::cmd::place::{Operands, Place};
+use crate::cmd::{CommandResult, Context};
 use client::Reader;
 use std::io::Write;
 use std::process::ExitCode;
@@ -8,13 +10,14 @@ use std::process::ExitCode;
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Example:\n  goosefs fs cat /data/part-0 | wc -c")]
 pub struct Args {
-    #[arg(required = true, value_name = "PATH", value_parser = place::any)]
-    pub(super) paths: Vec<PathArg>,
+    #[arg(required = true, value_name = "PATH")]
+    paths: Vec<Place>,
 }
 
 pub async fn run(args: &Args, context: &Context) -> CommandResult {
-    let fs = context.connect_at(&args.paths.iter().collect::<Vec<_>>()).await?.with_read_retries();
-    for path in &args.paths {
+    let Operands { fs, paths, .. } = operands::existing(&args.paths, context).await?;
+    let fs = fs.with_read_retries();
+    for path in &paths {
         print_rest(&mut fs.open(&path.path).await?).await?;
     }
     Ok(ExitCode::SUCCESS)

@@ -1,9 +1,11 @@
 //! `goosefs fs checkConsistency`
 
-use crate::cmd::{CommandResult, Context, PathArg, place};
-use client::{CheckConsistency, Inconsistency};
+use crate::cmd::CommandResult;
+use crate::cmd::place::Place;
+use client::{CheckConsistency, FileSystem, Inconsistency};
 use serde_json::json;
 use std::process::ExitCode;
+use types::GfsPath;
 
 #[derive(clap::Args, Debug)]
 #[command(
@@ -12,8 +14,8 @@ use std::process::ExitCode;
                         Exits with 1 if inconsistencies remain."
 )]
 pub struct Args {
-    #[arg(value_name = "PATH", value_parser = place::any)]
-    pub(super) path: PathArg,
+    #[arg(value_name = "PATH")]
+    pub(super) path: Place,
     /// Update GooseFS from the under store, which is never modified
     #[arg(short = 'r', long)]
     repair: bool,
@@ -25,7 +27,7 @@ pub struct Args {
     json: bool,
 }
 
-pub async fn run(args: &Args, context: &Context) -> CommandResult {
+pub async fn run(args: &Args, fs: &FileSystem, path: &GfsPath) -> CommandResult {
     let (mut inconsistent, mut unrepaired) = (0_u64, 0_u64);
     let report = |Inconsistency { path, change, repaired }| {
         inconsistent += 1;
@@ -40,8 +42,8 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
             );
         }
     };
-    let (path, options) = (&args.path.path, CheckConsistency { repair: args.repair, concurrency: args.threads });
-    context.connect_at(&[&args.path]).await?.check_consistency(path, options, report).await?;
+    let options = CheckConsistency { repair: args.repair, concurrency: args.threads };
+    fs.check_consistency(path, options, report).await?;
     match (inconsistent, unrepaired) {
         _ if args.json => {}
         (0, _) if path.is_root() => println!("/ is consistent with the root store."),

@@ -1,19 +1,21 @@
 //! `goosefs fs checksum`
 
-use crate::cmd::{CommandResult, Context, PathArg, place};
+use crate::cmd::CommandResult;
+use crate::cmd::place::Place;
 use crate::progress;
 use anyhow::bail;
-use client::Reader;
+use client::{FileSystem, Reader};
 use md5::{Digest, Md5};
 use std::process::ExitCode;
+use types::GfsPath;
 
 #[derive(clap::Args, Debug)]
 #[command(
     after_help = "Example:\n  goosefs fs checksum /data/part-0\n\nPrints:\n  md5sum: 900150983cd24fb0d6963f7d28e17f72\n  crc32c: 364b3fb7\n\nThe CRC32C is shown if one was stored when the file was written. The command fails if the content does not match it."
 )]
 pub struct Args {
-    #[arg(value_name = "PATH", value_parser = place::any)]
-    pub(super) path: PathArg,
+    #[arg(value_name = "PATH")]
+    pub(super) path: Place,
     /// Print one JSON document
     #[arg(long)]
     json: bool,
@@ -34,8 +36,8 @@ pub fn corruption_message(stored: u32, computed: u32) -> String {
     format!("the file is corrupt: its stored checksum is {stored:08x}, but its content has {computed:08x}")
 }
 
-pub async fn run(args: &Args, context: &Context) -> CommandResult {
-    let mut reader = context.connect_at(&[&args.path]).await?.with_read_retries().open(&args.path.path).await?;
+pub async fn run(args: &Args, fs: &FileSystem, path: &GfsPath) -> CommandResult {
+    let mut reader = fs.with_read_retries().open(path).await?;
     // The status is final only after the first read, which may switch to a newer version.
     let mut next = reader.next_chunk().await?;
     let (stored, bar) = (reader.status().crc32c(), progress::bytes(reader.status().length, "read"));
@@ -47,7 +49,6 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
         next = reader.next_chunk().await?;
     }
     bar.finish_and_clear();
-    let path = &args.path.path;
     if let Some(stored) = stored.filter(|stored| *stored != crc) {
         bail!("checksum mismatch in {path}: {}", corruption_message(stored, crc));
     }

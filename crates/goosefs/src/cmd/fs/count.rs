@@ -2,7 +2,8 @@
 
 use super::unreadable::Unreadable;
 use super::{walk, wildcard};
-use crate::cmd::{CommandResult, Context, PathArg, place};
+use crate::cmd::place::{Operand, Place};
+use crate::cmd::{CommandResult, Context};
 use crate::{output, progress};
 use client::FileStatus;
 use futures::TryStreamExt;
@@ -14,8 +15,8 @@ use std::pin::pin;
     after_help = "Example:\n  goosefs fs count -h /data\n\nPrints:\n  File Count               Folder Count             Folder Size\n  12                       3                        1.50GB"
 )]
 pub struct Args {
-    #[arg(value_name = "PATH", value_parser = place::any)]
-    pub(super) path: PathArg,
+    #[arg(value_name = "PATH")]
+    path: Place,
     /// Show human-readable sizes
     #[arg(short = 'h')]
     human: bool,
@@ -46,8 +47,8 @@ impl Counts {
 }
 
 pub async fn run(args: &Args, context: &Context) -> CommandResult {
-    let fs = context.connect_at(&[&args.path]).await?;
-    let roots = wildcard::existing(&fs, &args.path).await?;
+    let Operand { fs, path } = args.path.connect(context).await?;
+    let roots = wildcard::existing(&fs, &path).await?;
     let mut counts = Counts::default();
     let bar = progress::counter("counted");
     for root in &roots {

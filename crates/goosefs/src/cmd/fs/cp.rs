@@ -2,7 +2,8 @@
 
 use super::copy::{self, CopyOptions, CopyStats, Location};
 use super::head::parse_size;
-use crate::cmd::{CommandResult, Context, place};
+use crate::cmd::place::{self, Located, Place};
+use crate::cmd::{CommandResult, Context};
 use crate::output;
 use serde_json::json;
 use std::path::Path;
@@ -68,6 +69,9 @@ fn parse_buffer(text: &str) -> Result<u64, String> {
 }
 
 pub async fn run(args: &Args, context: &Context) -> CommandResult {
+    if let Location::Goose(to) = &args.to {
+        place::prepare_change(&to.path, context)?;
+    }
     let options = CopyOptions { recursive: args.recursive, resumable: false, transfer: args.transfer };
     run_copy(args.from.clone(), args.to.clone(), options, context).await
 }
@@ -75,12 +79,11 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
 pub async fn run_from_local(args: &FromLocalArgs, context: &Context) -> CommandResult {
     let FromLocalArgs { copy: LocalArgs { from, to, transfer }, json } = args;
     let from = Location::Local(local_path(from)?);
-    let mut to = place::explicit(to).map_err(anyhow::Error::msg)?;
-    let context = &place::translate(vec![&mut to], context).await?;
-    let to = Location::Goose(to);
+    let Located { context, path } = place::explicit(to).map_err(anyhow::Error::msg)?.locate(context).await?;
+    let to = Location::Goose(path);
     let (from_text, to_text) = (from.to_string(), to.to_string());
     let stats =
-        copy::run(from, to, CopyOptions { recursive: true, resumable: true, transfer: *transfer }, context).await?;
+        copy::run(from, to, CopyOptions { recursive: true, resumable: true, transfer: *transfer }, &context).await?;
     if *json {
         println!("{}", to_json(&from_text, &to_text, stats));
     } else {
@@ -90,10 +93,10 @@ pub async fn run_from_local(args: &FromLocalArgs, context: &Context) -> CommandR
 }
 
 pub async fn run_to_local(args: &LocalArgs, context: &Context) -> CommandResult {
-    let mut from = place::any(&args.from).map_err(anyhow::Error::msg)?;
-    let context = &place::translate(vec![&mut from], context).await?;
+    let from: Place = args.from.parse().map_err(anyhow::Error::msg)?;
+    let Located { context, path } = from.locate(context).await?;
     let options = CopyOptions { recursive: true, resumable: false, transfer: args.transfer };
-    run_copy(Location::Goose(from), Location::Local(local_path(&args.to)?), options, context).await
+    run_copy(Location::Goose(path), Location::Local(local_path(&args.to)?), options, &context).await
 }
 
 fn local_path(text: &str) -> anyhow::Result<std::path::PathBuf> {
@@ -109,10 +112,10 @@ async fn run_copy(from: Location, to: Location, options: CopyOptions, context: &
 }
 
 fn format_text(from: &str, to: &str, stats: CopyStats) -> String {
-    let mut out = format!("Copied {from} to {to}\n");
+    let mut out = format_line!("Copied {from} to {to}");
     if stats.skipped > 0 {
         let (files, size) = (stats.skipped, output::size(stats.skipped_bytes));
-        out.push_str(&format!("Skipped {files} file(s) ({size}) that were already copied\n"));
+        out.push_str(&format_line!("Skipped {files} file(s) ({size}) that were already copied"));
     }
     out
 }

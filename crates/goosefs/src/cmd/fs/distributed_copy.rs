@@ -1,7 +1,8 @@
 //! `goosefs fs distributedCp` and `distributedMv`
 
 use crate::cmd::job::submit::Options;
-use crate::cmd::{CommandResult, Context, PathArg, place};
+use crate::cmd::place::{self, Operands, Place};
+use crate::cmd::{CommandResult, Context};
 use client::jobs::{JobKind, NewJob};
 use types::Name;
 
@@ -12,9 +13,9 @@ use types::Name;
                         goosefs fs distributedMv /data/2024 /archive/2024")]
 pub struct Args {
     #[arg(value_name = "SRC", value_parser = place::explicit)]
-    pub(super) from: PathArg,
+    from: Place,
     #[arg(value_name = "DST", value_parser = place::explicit)]
-    pub(super) to: PathArg,
+    to: Place,
     /// Replace destination files whose content differs
     #[arg(long)]
     overwrite: bool,
@@ -23,11 +24,12 @@ pub struct Args {
 }
 
 pub async fn run(args: &Args, kind: JobKind, context: &Context) -> CommandResult {
-    let fs = context.connect_at(&[&args.from, &args.to]).await?;
-    super::typos::warn(&fs, [&args.to.path]).await;
-    let (source, mut target) = (&args.from.path, args.to.path.clone());
+    let Operands { fs, paths, .. } = place::connect(&[args.from.clone(), args.to.clone()], context).await?;
+    let [from, to] = &paths[..] else { unreachable!("each place has one path") };
+    super::typos::warn(&fs, [&to.path]).await;
+    let (source, mut target) = (&from.path, to.path.clone());
     if !fs.status(source).await?.folder
-        && (args.to.trailing_slash || fs.status(&target).await.is_ok_and(|target| target.folder))
+        && (to.trailing_slash || fs.status(&target).await.is_ok_and(|target| target.folder))
     {
         target = target.join(&Name::new(source.file_name())?)?;
     }

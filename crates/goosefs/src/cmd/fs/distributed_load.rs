@@ -1,7 +1,9 @@
 //! `goosefs fs distributedLoad`
 
+use super::operands;
 use crate::cmd::job::submit::Options;
-use crate::cmd::{CommandResult, Context, PathArg, place};
+use crate::cmd::place::{Operands, Place};
+use crate::cmd::{CommandResult, Context, PathArg};
 use crate::settings::text_file;
 use anyhow::{Context as _, anyhow, ensure};
 use clap::builder::NonEmptyStringValueParser;
@@ -18,8 +20,8 @@ use std::time::Duration;
                         goosefs fs distributedLoad --bandwidth 200MB --async --json /data"
 )]
 pub struct Args {
-    #[arg(required_unless_present = "list", value_name = "PATH", value_parser = place::any)]
-    pub(super) paths: Vec<PathArg>,
+    #[arg(required_unless_present = "list", value_name = "PATH")]
+    paths: Vec<Place>,
     /// Local file of up to 16 MiB with one path per line, without wildcards; blank lines and lines that start with # are ignored
     #[arg(long, alias = "index", value_name = "FILE")]
     list: Option<PathBuf>,
@@ -59,7 +61,12 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
     if args.atomic {
         eprintln!("goosefs: -A has no effect: each block is served from the cache as soon as it is loaded");
     }
-    let mut paths = args.paths.clone();
+    let mut context = context.clone();
+    let mut paths = Vec::new();
+    // Without operands, the paths in the list select the cluster.
+    if !args.paths.is_empty() {
+        Operands { context, paths, .. } = operands::existing(&args.paths, &context).await?;
+    }
     if let Some(file) = &args.list {
         let listed = text_file::read(file, text_file::LIST_BYTES_MAX)
             .map_err(anyhow::Error::from)

@@ -2,7 +2,7 @@
 
 use super::unreadable::Unreadable;
 use super::{walk, wildcard};
-use crate::cmd::place::{self, Located, Place};
+use crate::cmd::place::{self, Operand, Place};
 use crate::cmd::which_worker::address;
 use crate::cmd::{CommandResult, Context};
 use crate::output;
@@ -69,8 +69,7 @@ impl std::ops::AddAssign for CachedBytes {
 }
 
 pub async fn run(args: &Args, context: &Context) -> CommandResult {
-    let Located { context, path, .. } = args.path.locate(context).await?;
-    let fs = context.connect_at(&[&path]).await?;
+    let Operand { fs, path } = args.path.connect(context).await?;
     let workers = if args.group { worker_addresses(&fs).await? } else { BTreeMap::new() };
     if !args.json {
         println!("{}", header(args.memory));
@@ -185,10 +184,10 @@ fn format_text(row: &Row, human: bool, memory: bool) -> String {
         false => format!("{cached:<16} "),
     };
     let cached = columns(share(row.cached.bytes), share(row.cached.memory_bytes));
-    let mut out = format!("{:<13} {cached}{}\n", size(row.bytes), row.path);
+    let mut out = format_line!("{:<13} {cached}{}", size(row.bytes), row.path);
     for (worker, cached) in &row.by_worker {
         let cached = columns(size(cached.bytes), size(cached.memory_bytes));
-        out.push_str(&format!("{:<13} {cached}  {worker}\n", ""));
+        out.push_str(&format_line!("{:<13} {cached}  {worker}", ""));
     }
     out
 }

@@ -1,8 +1,10 @@
 //! `goosefs fs getfacl`
 
+use super::operands;
 use super::unreadable::Unreadable;
 use super::walk;
-use crate::cmd::{CommandResult, Context, PathArg, place};
+use crate::cmd::place::{Operands, Place};
+use crate::cmd::{CommandResult, Context, PathArg};
 use client::FileStatus;
 use futures::TryStreamExt;
 use serde_json::json;
@@ -15,8 +17,8 @@ use types::{Acl, AclEntry, AclScope, AclTag, Right};
     after_help = "Example:\n  goosefs fs getfacl /data/f\n\nPrints:\n  # file: /data/f\n  # owner: alice\n  # group: staff\n  user::rw-\n  user:bob:rw-\n  group::r--\n  mask::rw-\n  other::---"
 )]
 pub struct Args {
-    #[arg(required = true, value_name = "PATH", value_parser = place::any)]
-    pub(super) paths: Vec<PathArg>,
+    #[arg(required = true, value_name = "PATH")]
+    paths: Vec<Place>,
     /// Also show everything below a directory
     #[arg(short = 'R', long)]
     recursive: bool,
@@ -26,10 +28,10 @@ pub struct Args {
 }
 
 pub async fn run(args: &Args, context: &Context) -> CommandResult {
-    let fs = context.connect_at(&args.paths.iter().collect::<Vec<_>>()).await?;
+    let Operands { fs, paths, .. } = operands::existing(&args.paths, context).await?;
     let unreadable = Unreadable::default();
     let format = if args.json { format_json } else { format_text };
-    for PathArg { path, .. } in &args.paths {
+    for PathArg { path, .. } in &paths {
         let Some((status, acl)) = unreadable.tolerate(fs.status_with_acl(path, None).await)? else { continue };
         writeln!(crate::streams::stdout(), "{}", format(&status, &acl))?;
         if args.recursive && status.folder {
@@ -44,7 +46,9 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
 
 /// Formats the ACLs like Linux's `getfacl`.
 fn format_text(status: &FileStatus, acl: &Acl) -> String {
-    let mut out = format!("# file: {}\n# owner: {}\n# group: {}\n", status.path, status.owner, status.group);
+    let mut out = format_line!("# file: {}", status.path);
+    out.push_str(&format_line!("# owner: {}", status.owner));
+    out.push_str(&format_line!("# group: {}", status.group));
     if status.mode.bits() > 0o777 {
         let flag = |bit: u16, letter: char| if status.mode.bits() & bit == 0 { '-' } else { letter };
         out.push_str(&format!("# flags: {}{}{}\n", flag(0o4000, 's'), flag(0o2000, 's'), flag(0o1000, 't')));

@@ -1,7 +1,8 @@
 //! `goosefs fs grant`
 
 use super::attributes::parse_owner;
-use crate::cmd::{CommandResult, Context, PathArg, account_names, place};
+use crate::cmd::place::{self, Operand, Place};
+use crate::cmd::{CommandResult, Context, account_names};
 use client::Team;
 use std::process::ExitCode;
 use ufs::StoreUri;
@@ -15,7 +16,7 @@ pub struct Args {
     #[arg(value_name = "OWNER:GROUP", value_parser = parse_team)]
     team: Team,
     #[arg(value_name = "PATH", value_parser = place::explicit)]
-    pub(super) path: PathArg,
+    path: Place,
     /// Also let user:NAME or group:NAME read; can be repeated
     #[arg(long = "reader", value_name = "READER", value_parser = parse_reader)]
     readers: Vec<Reader>,
@@ -48,23 +49,25 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
             Reader::Group(name) => team.reader_groups.push(name.clone()),
         }
     }
-    let path = &args.path.path;
-    let fs = context.connect_at(&[&args.path]).await?;
+    // A grant creates its directory, and replaces too much to be applied to a pattern.
+    let Operand { fs, path: operand } = args.path.connect(context).await?;
+    let path = &operand.path;
     let closed = fs.grant(path, team).await?;
     let Team { owner, group, .. } = &args.team;
     println!("Granted {path} to {owner}:{group}");
+    let program = place::program();
     let store = StoreUri::parse(&fs.status(path).await?.ufs_path);
     if store.is_ok_and(|store| store.scheme.has_modes()) {
         eprintln!(
             "The store of {path} has its own owners and modes, which still apply to the files in it. \
-             Change them with `goosefs fs chown -R` and `goosefs fs chmod -R`."
+             Change them with `{program} fs chown -R` and `{program} fs chmod -R`."
         );
     }
     let entry = types::shell_word(format!("group:{}:--x", account_names::escape(group)));
     for ancestor in closed {
         eprintln!(
             "The team and its readers also need to traverse {ancestor}. Admit each of them, as in: \
-             goosefs fs setfacl -m {entry} {}",
+             {program} fs setfacl -m {entry} {}",
             types::shell_word(ancestor.as_str())
         );
     }

@@ -1,15 +1,18 @@
 //! `goosefs fs head`
 
-use crate::cmd::{CommandResult, Context, PathArg, place};
+use crate::cmd::CommandResult;
+use crate::cmd::place::Place;
 use crate::settings::value::bytes;
+use client::FileSystem;
 use std::io::Write;
 use std::process::ExitCode;
+use types::GfsPath;
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Example:\n  goosefs fs head -c 4KB /data/part-0")]
 pub struct Args {
-    #[arg(value_name = "PATH", value_parser = place::any)]
-    pub(super) path: PathArg,
+    #[arg(value_name = "PATH")]
+    pub(super) path: Place,
     /// Number of bytes to print
     #[arg(short = 'c', long = "bytes", value_name = "SIZE", default_value = "1KB", value_parser = parse_size)]
     bytes: u64,
@@ -20,8 +23,8 @@ pub fn parse_size(text: &str) -> Result<u64, String> {
     bytes(text).ok_or_else(|| "expected a size such as 512, 4KB or 1MB".into())
 }
 
-pub async fn run(args: &Args, context: &Context) -> CommandResult {
-    let reader = context.connect_at(&[&args.path]).await?.with_read_retries().open(&args.path.path).await?;
+pub async fn run(args: &Args, fs: &FileSystem, path: &GfsPath) -> CommandResult {
+    let reader = fs.with_read_retries().open(path).await?;
     let mut reader = reader.with_end(args.bytes);
     let mut out = std::io::stdout().lock();
     while let Some(chunk) = reader.next_chunk().await? {

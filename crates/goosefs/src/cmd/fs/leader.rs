@@ -48,7 +48,7 @@ pub async fn run_info(args: &InfoArgs, context: &Context) -> CommandResult {
         );
         return Ok(ExitCode::SUCCESS);
     }
-    println!("Current leader master: {}\nAll masters: [{}]\nMode: {mode}", info.rpc_address, masters.join(", "));
+    print!("Current leader master: {}\nAll masters: [{}]\nMode: {mode}\n", info.rpc_address, masters.join(", "));
     if let Some(address) = zookeeper {
         println!("ZooKeeper address: {address}");
     }

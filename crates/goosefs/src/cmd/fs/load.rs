@@ -3,7 +3,7 @@
 use super::distributed_load::Zones;
 use super::unreadable::Unreadable;
 use super::{many, walk, wildcard};
-use crate::cmd::place::{self, Place};
+use crate::cmd::place::{self, Operand, Place};
 use crate::cmd::{CommandResult, Context};
 use crate::{output, progress};
 use anyhow::bail;
@@ -104,10 +104,9 @@ async fn empty_budget(fs: &FileSystem) -> client::Result<(Budget, u64)> {
 }
 
 pub async fn run(args: &Args, context: &Context) -> CommandResult {
-    let located = args.path.locate(context).await?;
-    let fs = located.context.connect_at(&[&located.path]).await?;
-    let path = &located.path.path;
-    let roots = Roots { typed: path.clone(), paths: wildcard::existing(&fs, &located.path).await? };
+    let Operand { fs, path: operand } = args.path.connect(context).await?;
+    let path = &operand.path;
+    let roots = Roots { typed: path.clone(), paths: wildcard::existing(&fs, &operand).await? };
     if !args.zones.names.is_empty() {
         return load_zones(args, &fs, &roots.paths).await;
     }

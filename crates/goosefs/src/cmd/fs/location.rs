@@ -1,24 +1,26 @@
 //! `goosefs fs location`
 
-use crate::cmd::{CommandResult, Context, PathArg, place};
-use client::FileStatus;
+use crate::cmd::CommandResult;
+use crate::cmd::place::Place;
+use client::{FileStatus, FileSystem};
 use serde_json::json;
 use std::process::ExitCode;
+use types::GfsPath;
 
 #[derive(clap::Args, Debug)]
 #[command(
     after_help = "Example:\n  goosefs fs location /data/part-0\n\nPrints each block and the workers that hold it:\n  /data/part-0 with file id 134217727 is on workers:\n  blk-117440512  0+67108864  h1:9203, h2:9203"
 )]
 pub struct Args {
-    #[arg(value_name = "PATH", value_parser = place::any)]
-    pub(super) path: PathArg,
+    #[arg(value_name = "PATH")]
+    pub(super) path: Place,
     /// Print one JSON document
     #[arg(long)]
     json: bool,
 }
 
-pub async fn run(args: &Args, context: &Context) -> CommandResult {
-    let status = context.connect_at(&[&args.path]).await?.status(&args.path.path).await?;
+pub async fn run(args: &Args, fs: &FileSystem, path: &GfsPath) -> CommandResult {
+    let status = fs.status(path).await?;
     if status.folder {
         anyhow::bail!("{} is a directory; only files have blocks", status.path);
     }
@@ -34,11 +36,11 @@ fn worker_addresses(block: &client::BlockStatus) -> Vec<String> {
 }
 
 fn format_text(status: &FileStatus) -> String {
-    let mut out = format!("{} with file id {} is on workers:\n", status.path, status.file.to_wire());
+    let mut out = format_line!("{} with file id {} is on workers:", status.path, status.file.to_wire());
     for block in &status.blocks {
         let addresses = worker_addresses(block);
         let workers = if addresses.is_empty() { "no worker".into() } else { addresses.join(", ") };
-        out.push_str(&format!("{}  {}+{}  {workers}\n", block.block, block.offset, block.length));
+        out.push_str(&format_line!("{}  {}+{}  {workers}", block.block, block.offset, block.length));
     }
     out
 }
@@ -49,7 +51,7 @@ fn format_json(status: &FileStatus) -> String {
         .iter()
         .map(|b| json!({ "blockId": b.block.to_wire(), "offset": b.offset, "length": b.length, "workers": worker_addresses(b) }))
         .collect();
-    format!("{}\n", json!({ "path": status.path.as_str(), "fileId": status.file.to_wire(), "blocks": blocks }))
+    format_line!("{}", json!({ "path": status.path.as_str(), "fileId": status.file.to_wire(), "blocks": blocks }))
 }
 
 #[cfg(test)]

@@ -3,7 +3,8 @@
 use super::unreadable::Unreadable;
 use super::walk::{self, Listed, OnVanished};
 use super::wildcard;
-use crate::cmd::{CommandResult, Context, PathArg, place};
+use crate::cmd::place::{Operand, Place};
+use crate::cmd::{CommandResult, Context};
 use crate::output;
 use clap::ValueEnum;
 use client::{FileStatus, FileSystem, Freshness};
@@ -22,8 +23,8 @@ use types::{Acl, GfsPath, UnixMs};
     after_help = "Examples:\n  goosefs fs ls /data\n  goosefs fs ls -R -h --sort size -r /data\n  goosefs fs ls '/data/part-*'\n\nPrints permissions (+ marks an ACL), owner, group, size (entries of a directory), persistence, modification time, percent cached (DIR for a directory) and path:\n  -rw-r--r--  alice  staff  1048576  PERSISTED 11-22-2026 19:17:39:123 100% /f"
 )]
 pub struct Args {
-    #[arg(value_name = "PATH", value_parser = place::any)]
-    pub(super) path: PathArg,
+    #[arg(value_name = "PATH")]
+    path: Place,
     /// List subdirectories recursively
     #[arg(short = 'R', long)]
     recursive: bool,
@@ -76,8 +77,8 @@ enum Timestamp {
 }
 
 pub async fn run(args: &Args, context: &Context) -> CommandResult {
-    let fs = context.connect_at(&[&args.path]).await?;
-    let paths = wildcard::existing(&fs, &args.path).await?;
+    let Operand { fs, path } = args.path.connect(context).await?;
+    let paths = wildcard::existing(&fs, &path).await?;
     print_entries(args, stream::iter(paths).then(|path| Box::pin(entries(args, &fs, path))).try_flatten()).await
 }
 

@@ -1,7 +1,9 @@
 //! `goosefs fs mkdir`
 
 use super::many;
-use crate::cmd::{CommandResult, Context, PathArg, place};
+use super::operands;
+use crate::cmd::place::{self, Operands, Place};
+use crate::cmd::{CommandResult, Context};
 use crate::settings::roles;
 use client::MakeDirectory;
 use futures::stream;
@@ -11,17 +13,17 @@ use types::{GfsPath, Mode};
 #[command(after_help = "Example:\n  goosefs fs mkdir /data/a/b /data/c")]
 pub struct Args {
     #[arg(required = true, value_name = "PATH", value_parser = place::explicit)]
-    pub(super) paths: Vec<PathArg>,
+    paths: Vec<Place>,
     /// Succeed if a directory already exists
     #[arg(short = 'p', long)]
     parents: bool,
 }
 
 pub async fn run(args: &Args, context: &Context) -> CommandResult {
+    let Operands { context, fs, paths } = operands::to_create(&args.paths, context).await?;
     let mode = Mode::new(0o777 & !roles::umask(&context.settings)?);
-    let fs = context.connect_at(&args.paths.iter().collect::<Vec<_>>()).await?;
     let options = MakeDirectory { recursive: true, allow_exists: args.parents, mode };
-    let paths: Vec<GfsPath> = args.paths.iter().map(|path| path.path.clone()).collect();
+    let paths: Vec<GfsPath> = paths.into_iter().map(|path| path.path).collect();
     let outcomes = fs.make_directories(stream::iter(paths), options);
     many::report(outcomes, |path| format!("Successfully created directory {path}")).await
 }

@@ -1,9 +1,11 @@
 //! `goosefs fs mv`
 
-use super::tree_progress;
-use crate::cmd::{CommandResult, Context, PathArg, place};
+use super::{tree_progress, wildcard};
+use crate::cmd::place::{self, Operands, Place};
+use crate::cmd::{CommandResult, Context, PathArg};
+use client::FileSystem;
 use std::process::ExitCode;
-use types::Name;
+use types::{GfsPath, Name};
 
 #[derive(clap::Args, Debug)]
 #[command(
@@ -11,24 +13,35 @@ use types::Name;
 )]
 pub struct Args {
     #[arg(value_name = "SOURCE", value_parser = place::explicit)]
-    pub(super) from: PathArg,
+    from: Place,
     #[arg(value_name = "DESTINATION", value_parser = place::explicit)]
-    pub(super) to: PathArg,
+    to: Place,
 }
 
 pub async fn run(args: &Args, context: &Context) -> CommandResult {
-    let fs = context.connect_at(&[&args.from, &args.to]).await?;
-    let target_directory = fs.find(&args.to.path).await?.filter(|status| status.folder);
-    let to = match target_directory {
-        Some(directory) => directory.path.join(&Name::new(args.from.path.file_name())?)?,
-        None if args.to.trailing_slash && !fs.status(&args.from.path).await?.folder => anyhow::bail!(
-            "cannot move {} into {}: it is not a directory; create it with `goosefs fs mkdir`",
-            args.from.path,
-            args.to.path
-        ),
-        None => args.to.path.clone(),
-    };
-    tree_progress::with_progress(&fs, std::slice::from_ref(&args.from.path), fs.rename(&args.from.path, &to)).await?;
-    println!("Renamed {} to {to}", args.from.path);
+    let Operands { fs, paths, .. } = place::connect(&[args.from.clone(), args.to.clone()], context).await?;
+    let [from, to] = &paths[..] else { unreachable!("each place has one path") };
+    let mut sources = wildcard::existing(&fs, from).await?;
+    sources.sort_by_key(|path| wildcard::is_published_last(path.file_name()));
+    let to = PathArg { path: wildcard::destination(&fs, &to.path, sources.len()).await?, ..to.clone() };
+    // The first failure ends the move, so that it never publishes a commit marker without the data.
+    for source in &sources {
+        Box::pin(rename(&fs, source, &to)).await?;
+    }
     Ok(ExitCode::SUCCESS)
+}
+
+async fn rename(fs: &FileSystem, from: &GfsPath, to: &PathArg) -> anyhow::Result<()> {
+    let target_directory = fs.find(&to.path).await?.filter(|status| status.folder);
+    let to = match target_directory {
+        Some(directory) => directory.path.join(&Name::new(from.file_name())?)?,
+        None if to.trailing_slash && !fs.status(from).await?.folder => anyhow::bail!(
+            "cannot move {from} into {}: it is not a directory; create it with `goosefs fs mkdir`",
+            to.path
+        ),
+        None => to.path.clone(),
+    };
+    tree_progress::with_progress(fs, std::slice::from_ref(from), fs.rename(from, &to)).await?;
+    println!("Renamed {from} to {to}");
+    Ok(())
 }

@@ -1,7 +1,9 @@
 //! `goosefs fs persist`
 
+use super::operands;
 use super::walk;
-use crate::cmd::{CommandResult, Context, PathArg, place};
+use crate::cmd::place::{self, Operands, Place};
+use crate::cmd::{CommandResult, Context, PathArg};
 use crate::progress;
 use crate::settings::value::duration;
 use client::{FileStatus, FileSystem};
@@ -24,7 +26,7 @@ const MISSING_BLOCK_FAILURES: u32 = 10;
 )]
 pub struct Args {
     #[arg(required = true, value_name = "PATH", value_parser = place::explicit)]
-    pub(super) paths: Vec<PathArg>,
+    paths: Vec<Place>,
     /// How long to wait for one file while no upload advances
     #[arg(short = 't', long, value_name = "TIME", default_value = "20min", value_parser = parse_time)]
     timeout: Duration,
@@ -38,9 +40,9 @@ fn parse_time(text: &str) -> Result<Duration, String> {
 }
 
 pub async fn run(args: &Args, context: &Context) -> CommandResult {
-    let fs = context.connect_at(&args.paths.iter().collect::<Vec<_>>()).await?;
+    let Operands { fs, paths, .. } = operands::existing(&args.paths, context).await?;
     let mut failures = Failures::default();
-    let outcome = persist_all(&fs, args, &mut failures).await;
+    let outcome = persist_all(&fs, &paths, args, &mut failures).await;
     for failure in &failures.0 {
         eprintln!("goosefs: {}", types::sentence(failure.as_ref()));
     }
@@ -64,9 +66,9 @@ impl Failures {
     }
 }
 
-async fn persist_all(fs: &FileSystem, args: &Args, failures: &mut Failures) -> anyhow::Result<()> {
+async fn persist_all(fs: &FileSystem, paths: &[PathArg], args: &Args, failures: &mut Failures) -> anyhow::Result<()> {
     let mut scheduled = Vec::new();
-    for path in &args.paths {
+    for path in paths {
         for file in unpersisted_files(fs, &path.path, failures).await? {
             match fs.schedule_persist(&file.path, args.wait).await {
                 Ok(()) => scheduled.push(file),

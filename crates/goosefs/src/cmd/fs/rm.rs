@@ -1,7 +1,8 @@
 //! `goosefs fs rm`
 
-use super::{many, tree_progress};
-use crate::cmd::{CommandResult, Context, PathArg, place};
+use super::{many, operands, tree_progress};
+use crate::cmd::place::{self, Operands, Place};
+use crate::cmd::{CommandResult, Context};
 use crate::settings::Source;
 use client::Remove;
 use futures::{StreamExt, stream};
@@ -15,7 +16,7 @@ const UNCHECKED: &str = "goosefs.user.file.delete.unchecked";
 )]
 pub struct Args {
     #[arg(required = true, value_name = "PATH", value_parser = place::explicit)]
-    pub(super) paths: Vec<PathArg>,
+    paths: Vec<Place>,
     /// Delete directories and their contents
     #[arg(short = 'R', long, short_alias = 'r')]
     recursive: bool,
@@ -28,10 +29,10 @@ pub struct Args {
 }
 
 pub async fn run(args: &Args, context: &Context) -> CommandResult {
-    let fs = context.connect_at(&args.paths.iter().collect::<Vec<_>>()).await?;
+    let Operands { fs, paths, .. } = operands::existing(&args.paths, context).await?;
     let unchecked = args.unchecked || context.settings.switch(UNCHECKED);
     let options = Remove { recursive: args.recursive, goosefs_only: args.goosefs_only, unchecked };
-    let paths: Vec<GfsPath> = args.paths.iter().map(|path| path.path.clone()).collect();
+    let paths: Vec<GfsPath> = paths.into_iter().map(|path| path.path).collect();
     let is_default = !args.unchecked && matches!(context.settings.source(UNCHECKED), Source::Default);
     let outcomes = match is_default && args.recursive && !args.goosefs_only {
         true => fs.remove_many_as_listed(stream::iter(paths.clone())).boxed(),

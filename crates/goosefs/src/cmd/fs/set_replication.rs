@@ -1,8 +1,11 @@
 //! `goosefs fs setReplication`
 
-use crate::cmd::{CommandResult, Context, PathArg, place};
+use crate::cmd::CommandResult;
+use crate::cmd::place::Place;
+use client::FileSystem;
 use client::jobs::SetReplication;
 use std::process::ExitCode;
+use types::GfsPath;
 
 #[derive(clap::Args, Debug)]
 #[command(
@@ -11,8 +14,8 @@ use std::process::ExitCode;
                         goosefs fs setReplication -R --min 0 --max -1 /data/hot"
 )]
 pub struct Args {
-    #[arg(value_name = "PATH", value_parser = place::any)]
-    pub(super) path: PathArg,
+    #[arg(value_name = "PATH")]
+    pub(super) path: Place,
     /// Minimum number of cached copies of each block
     #[arg(long, value_name = "N")]
     min: Option<u32>,
@@ -24,17 +27,16 @@ pub struct Args {
     recursive: bool,
 }
 
-pub async fn run(args: &Args, context: &Context) -> CommandResult {
-    let (fs, path) = (context.connect_at(&[&args.path]).await?, &args.path.path);
+pub async fn run(args: &Args, fs: &FileSystem, path: &GfsPath) -> CommandResult {
     let Args { min, max, recursive, .. } = *args;
     let change = SetReplication { operation: None, path: path.to_string(), min, max, recursive };
     let bounds = fs.set_replication(change).await?;
     println!("{path}: replicationMin {}, replicationMax {}", bounds.min, bounds.max.map_or(-1, i64::from));
-    warn_if_unattainable(&fs, bounds.min).await?;
+    warn_if_unattainable(fs, bounds.min).await?;
     Ok(ExitCode::SUCCESS)
 }
 
-pub(super) async fn warn_if_unattainable(fs: &client::FileSystem, copies: u32) -> client::Result<()> {
+pub(super) async fn warn_if_unattainable(fs: &FileSystem, copies: u32) -> client::Result<()> {
     let workers = fs.master_info().await?.live_workers;
     if workers < copies {
         eprintln!("goosefs: the replication ({copies}) is limited by the number of live workers ({workers})");

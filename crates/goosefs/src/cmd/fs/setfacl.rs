@@ -1,6 +1,8 @@
 //! `goosefs fs setfacl`
 
-use crate::cmd::{CommandResult, Context, PathArg, account_names, place};
+use super::operands;
+use crate::cmd::place::{self, Operands, Place};
+use crate::cmd::{CommandResult, Context, PathArg, account_names};
 use std::process::ExitCode;
 use types::{AclAction, AclChange, AclEntry, AclError, AclScope};
 
@@ -11,7 +13,7 @@ use types::{AclAction, AclChange, AclEntry, AclError, AclScope};
 )]
 pub struct Args {
     #[arg(required = true, value_name = "PATH", value_parser = place::explicit)]
-    pub(super) paths: Vec<PathArg>,
+    paths: Vec<Place>,
     /// Add or replace entries
     #[arg(short = 'm', long, value_name = "SPEC", group = "action", value_parser = parse_entries)]
     modify: Vec<Spec>,
@@ -50,10 +52,11 @@ fn parse_removals(text: &str) -> Result<Spec, AclError> {
 }
 
 pub async fn run(args: &Args, context: &Context) -> CommandResult {
-    let files = context.connect_at(&args.paths.iter().collect::<Vec<_>>()).await?.files();
+    let Operands { fs, paths, .. } = operands::existing(&args.paths, context).await?;
+    let files = fs.files();
     let change = args.change();
     let mut code = ExitCode::SUCCESS;
-    for PathArg { path, .. } in &args.paths {
+    for PathArg { path, .. } in &paths {
         let changed = match args.recursive {
             true => files.change_acl_recursively(path, &change).await,
             false => files.change_acl(path, &change).await,

@@ -1,22 +1,23 @@
 //! `goosefs fs stat`
 
 use super::ls;
-use crate::cmd::{CommandResult, Context, PathArg, place};
+use crate::cmd::CommandResult;
+use crate::cmd::place::Place;
 use crate::output;
 use client::{CachedBlock, FileStatus, FileSystem};
 use jiff::tz::TimeZone;
 use serde_json::json;
 use std::collections::HashMap;
 use std::process::ExitCode;
-use types::BlockId;
+use types::{BlockId, GfsPath};
 
 #[derive(clap::Args, Debug)]
 #[command(
     after_help = "Examples:\n  goosefs fs stat /data/part-0\n  goosefs fs stat --check_replicas=2 /data/part-0     query the workers for cached bytes"
 )]
 pub struct Args {
-    #[arg(value_name = "PATH", value_parser = place::any)]
-    pub(super) path: PathArg,
+    #[arg(value_name = "PATH")]
+    pub(super) path: Place,
     /// If N is 1 or more, query the workers for the cached bytes of each block
     #[arg(long = "check_replicas", value_name = "N", default_value_t = 0)]
     check_replicas: u32,
@@ -28,11 +29,10 @@ pub struct Args {
 /// The cached copies of each block, as reported by the workers.
 type CopiesByBlock = HashMap<BlockId, Vec<CachedBlock>>;
 
-pub async fn run(args: &Args, context: &Context) -> CommandResult {
-    let fs = context.connect_at(&[&args.path]).await?;
-    let status = fs.status(&args.path.path).await?;
+pub async fn run(args: &Args, fs: &FileSystem, path: &GfsPath) -> CommandResult {
+    let status = fs.status(path).await?;
     let cached = if args.check_replicas > 0 && !status.blocks.is_empty() {
-        Some(query_workers(&fs, &status).await?)
+        Some(query_workers(fs, &status).await?)
     } else {
         None
     };
@@ -62,8 +62,8 @@ fn describe_locations(block: &client::BlockStatus, cached: Option<&CopiesByBlock
 }
 
 fn format_text(status: &FileStatus, cached: Option<&CopiesByBlock>, zone: &TimeZone) -> String {
-    let mut out = format!("{} is a {}.\n", status.path, if status.folder { "directory path" } else { "file" });
-    let mut field = |name: &str, value: String| out.push_str(&format!("{name}: {value}\n"));
+    let mut out = format_line!("{} is a {}.", status.path, if status.folder { "directory path" } else { "file" });
+    let mut field = |name: &str, value: String| out.push_str(&format_line!("{name}: {value}"));
     field("fileId", status.file.to_wire().to_string());
     field("name", status.path.file_name().to_owned());
     field("path", status.path.to_string());

@@ -1,10 +1,12 @@
 //! `goosefs fs startSync`, `stopSync` and `getSyncPathList`
 
-use crate::cmd::{CommandResult, Context, PathArg, place};
+use crate::cmd::place::{self, Operand, Place};
+use crate::cmd::{CommandResult, Context};
 use crate::output;
-use client::SyncPoint;
+use client::{FileSystem, SyncPoint};
 use serde_json::json;
 use std::process::ExitCode;
+use types::GfsPath;
 
 #[derive(clap::Args, Debug)]
 #[command(
@@ -13,8 +15,8 @@ use std::process::ExitCode;
                         Example:\n  goosefs fs startSync --prefetch /lake/events"
 )]
 pub struct StartArgs {
-    #[arg(value_name = "PATH", value_parser = place::any)]
-    pub(super) path: PathArg,
+    #[arg(value_name = "PATH")]
+    pub(super) path: Place,
     /// Load new and overwritten files into the cache as they appear
     #[arg(long)]
     prefetch: bool,
@@ -23,8 +25,8 @@ pub struct StartArgs {
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Example:\n  goosefs fs stopSync /lake/events")]
 pub struct StopArgs {
-    #[arg(value_name = "PATH", value_parser = place::any)]
-    pub(super) path: PathArg,
+    #[arg(value_name = "PATH")]
+    pub(super) path: Place,
 }
 
 #[derive(clap::Args, Debug)]
@@ -37,15 +39,17 @@ pub struct ListArgs {
     json: bool,
 }
 
-pub async fn run_start(args: &StartArgs, context: &Context) -> CommandResult {
-    context.connect_at(&[&args.path]).await?.start_sync(&args.path.path, args.prefetch).await?;
-    println!("Started automatic syncing of '{}'. `goosefs fs getSyncPathList` shows its status.", args.path.path);
+pub async fn run_start(args: &StartArgs, fs: &FileSystem, path: &GfsPath) -> CommandResult {
+    fs.start_sync(path, args.prefetch).await?;
+    println!("Started automatic syncing of '{path}'. `{} fs getSyncPathList` shows its status.", place::program());
     Ok(ExitCode::SUCCESS)
 }
 
 pub async fn run_stop(args: &StopArgs, context: &Context) -> CommandResult {
-    context.connect_at(&[&args.path]).await?.stop_sync(&args.path.path).await?;
-    println!("Stopped automatic syncing of '{}'.", args.path.path);
+    // The path is taken literally, because a sync point may outlive its directory.
+    let Operand { fs, path } = args.path.connect(context).await?;
+    fs.stop_sync(&path.path).await?;
+    println!("Stopped automatic syncing of '{}'.", path.path);
     Ok(ExitCode::SUCCESS)
 }
 

@@ -1,16 +1,18 @@
 //! `goosefs fs test`
 
-use crate::cmd::{CommandResult, Context, PathArg, place};
-use client::FileStatus;
+use crate::cmd::CommandResult;
+use crate::cmd::place::{self, Place};
+use client::{FileStatus, FileSystem};
 use futures::TryStreamExt;
 use std::pin::pin;
 use std::process::ExitCode;
+use types::GfsPath;
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Example:\n  goosefs fs test -f /data/_SUCCESS && echo done")]
 pub struct Args {
     #[arg(value_name = "PATH", value_parser = place::any_but_absolute)]
-    pub(super) path: PathArg,
+    pub(super) path: Place,
     #[command(flatten)]
     condition: Condition,
 }
@@ -36,9 +38,8 @@ struct Condition {
     empty: bool,
 }
 
-pub async fn run(args: &Args, context: &Context) -> CommandResult {
-    let fs = context.connect_at(&[&args.path]).await?;
-    let is_true = match fs.find(&args.path.path).await? {
+pub async fn run(args: &Args, fs: &FileSystem, path: &GfsPath) -> CommandResult {
+    let is_true = match fs.find(path).await? {
         // A directory's length counts only the entries that have been loaded from the under store.
         Some(status) if status.folder && status.length == 0 && args.condition.filled => {
             pin!(fs.list(&status.path).await?).try_next().await?.is_some()

@@ -1,6 +1,7 @@
 //! `goosefs fs setTtl`, `unsetTtl` and `getTtl`
 
-use crate::cmd::{CommandResult, Context, PathArg, place};
+use crate::cmd::place::{self, Operand, Place};
+use crate::cmd::{CommandResult, Context};
 use crate::output;
 use crate::settings::value::duration;
 use client::{FileSystem, TtlAction, TtlRule};
@@ -17,7 +18,7 @@ use types::GfsPath;
 )]
 pub struct SetArgs {
     #[arg(value_name = "PATH", value_parser = place::explicit)]
-    pub(super) path: PathArg,
+    pub(super) path: Place,
     #[command(flatten)]
     rule: Rule,
 }
@@ -54,15 +55,15 @@ enum Action {
 #[command(after_help = "Example:\n  goosefs fs unsetTtl /lake/events")]
 pub struct UnsetArgs {
     #[arg(value_name = "PATH", value_parser = place::explicit)]
-    pub(super) path: PathArg,
+    pub(super) path: Place,
 }
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:\n  goosefs fs getTtl /lake/events/part-0\n  goosefs fs getTtl")]
 pub struct GetArgs {
     /// Omit to list all TTLs
-    #[arg(value_name = "PATH", value_parser = place::any)]
-    pub(super) path: Option<PathArg>,
+    #[arg(value_name = "PATH")]
+    path: Option<Place>,
     /// Print one JSON document per line
     #[arg(long)]
     json: bool,
@@ -104,12 +105,12 @@ impl Rule {
     }
 }
 
-pub async fn run_set(args: &SetArgs, context: &Context) -> CommandResult {
-    args.rule.set(&context.connect_at(&[&args.path]).await?, &args.path.path).await
+pub async fn run_set(args: &SetArgs, fs: &FileSystem, path: &GfsPath) -> CommandResult {
+    args.rule.set(fs, path).await
 }
 
-pub async fn run_unset(args: &UnsetArgs, context: &Context) -> CommandResult {
-    unset(&context.connect_at(&[&args.path]).await?, &args.path.path).await
+pub async fn run_unset(_: &UnsetArgs, fs: &FileSystem, path: &GfsPath) -> CommandResult {
+    unset(fs, path).await
 }
 
 pub async fn unset(fs: &FileSystem, path: &GfsPath) -> CommandResult {
@@ -125,7 +126,10 @@ pub async fn unset(fs: &FileSystem, path: &GfsPath) -> CommandResult {
 
 pub async fn run_get(args: &GetArgs, context: &Context) -> CommandResult {
     let rules = match &args.path {
-        Some(path) => Vec::from_iter(context.connect_at(&[path]).await?.ttl(&path.path).await?),
+        Some(place) => {
+            let Operand { fs, path } = place.connect(context).await?;
+            Vec::from_iter(fs.ttl(&path.path).await?)
+        }
         None => context.connect().await?.ttls().await?,
     };
     if args.json {

@@ -3,7 +3,8 @@
 use super::checksum::{corruption_message, crc32c_of};
 use super::unreadable::Unreadable;
 use super::{many, walk, wildcard};
-use crate::cmd::{CommandResult, Context, PathArg, place};
+use crate::cmd::place::{Operand, Place};
+use crate::cmd::{CommandResult, Context};
 use crate::{output, progress};
 use client::{FileStatus, FileSystem};
 use futures::{StreamExt, TryStreamExt};
@@ -19,8 +20,8 @@ const MAX_CONCURRENT_FILES: usize = 8;
     after_help = "Examples:\n  goosefs fs verify /data/model.bin\n  goosefs fs verify /data            verify a directory recursively\n\nReads each file and compares it with the checksum stored when it was written. Files loaded from an under store have no checksum and are only checked for readability. Exits with 1 if a file is corrupt or unreadable."
 )]
 pub struct Args {
-    #[arg(value_name = "PATH", value_parser = place::any)]
-    pub(super) path: PathArg,
+    #[arg(value_name = "PATH")]
+    path: Place,
     /// Print one JSON document
     #[arg(long)]
     json: bool,
@@ -38,11 +39,12 @@ enum Verdict {
 }
 
 pub async fn run(args: &Args, context: &Context) -> CommandResult {
-    let (fs, path) = (context.connect_at(&[&args.path]).await?, &args.path.path);
+    let Operand { fs, path: operand } = args.path.connect(context).await?;
+    let path = &operand.path;
     let bar = progress::byte_counter("verified");
     let unreadable = Unreadable::default();
     let files = unreadable
-        .skip(walk::below_all(&fs, wildcard::existing(&fs, &args.path).await?, walk::OnVanished::Fail))
+        .skip(walk::below_all(&fs, wildcard::existing(&fs, &operand).await?, walk::OnVanished::Fail))
         .try_filter(|s| std::future::ready(!s.folder && s.completed));
     let verdicts = files.map(|file| async {
         let file = file?;

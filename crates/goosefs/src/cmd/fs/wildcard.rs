@@ -57,6 +57,12 @@ pub fn needs_directory(destination: impl std::fmt::Display, source_count: usize)
     anyhow::anyhow!("the source matches {source_count} paths, so {destination} must be an existing directory")
 }
 
+/// Returns the deepest path whose tree has everything that `path` can match.
+pub fn above_patterns(path: &GfsPath) -> GfsPath {
+    let literal = path.levels().take_while(|(name, _)| pattern(name.as_str()).is_none());
+    literal.last().map_or_else(GfsPath::root, |(_, prefix)| prefix)
+}
+
 /// Expands a local path. The result is sorted and never empty.
 pub fn local(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let matches = path.to_str().filter(|_| !path.exists()).and_then(|text| glob::glob(&glob_syntax(text)).ok());

@@ -151,8 +151,9 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
 
 pub async fn run_at(args: PathArgs, context: &Context) -> CommandResult {
     let has_store_options = args.write || !args.store.is_empty();
-    let located = match &args.place {
-        Some(Place::Store(uri)) => {
+    let store_uri = args.place.as_ref().and_then(Place::store_uri);
+    let located = match (&args.place, store_uri) {
+        (_, Some(uri)) => {
             let served = if has_store_options { None } else { Box::pin(place::find_store(uri, context)).await? };
             if served.is_none() {
                 return Box::pin(unmounted::run(&uri.to_string(), args.store, args.write, args.json)).await;
@@ -165,15 +166,15 @@ pub async fn run_at(args: PathArgs, context: &Context) -> CommandResult {
             served
         }
         _ if has_store_options => anyhow::bail!("--write and the options of a store need its URI, such as s3://bucket"),
-        Some(place) => Some(place.locate(context).await?),
-        None => None,
+        (Some(place), None) => Some(place.locate(context).await?),
+        (None, None) => None,
     };
     let context = located.as_ref().map_or(context, |located| &located.context);
     let path = located.as_ref().map(|located| &located.path);
     let fs = context.connect_at(path.as_slice()).await?;
     let mut findings = callers_checks(&fs, path.map(|path| &path.path)).await?;
     findings.extend(zone::check(&fs, &context.settings).await.map(|finding| ("zone", finding)));
-    if let Some(mount_point) = located.as_ref().and_then(|located| located.mount_point.as_deref()) {
+    if let Some(mount_point) = &context.mount_point {
         Box::pin(adapt_to_mount(&mut findings, &fs, mount_point, context)).await;
     }
     Ok(print(&findings, args.json))

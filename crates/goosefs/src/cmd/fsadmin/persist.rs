@@ -2,7 +2,8 @@
 
 use super::doctor::persists::finding;
 use crate::cmd::fs::persist::await_persisted;
-use crate::cmd::{CommandResult, Context, PathArg, place};
+use crate::cmd::place::{self, Operand, Place};
+use crate::cmd::{CommandResult, Context};
 use client::files::{Begin, Commit};
 use client::{FileSystem, Remove, WriteOptions};
 use std::process::ExitCode;
@@ -27,7 +28,7 @@ pub enum Command {
     #[command(after_help = "Example:\n  goosefs fsadmin persist resolve --keep both /lake/result")]
     Resolve {
         #[arg(value_name = "PATH", value_parser = place::explicit)]
-        path: PathArg,
+        path: Place,
         /// The version to keep
         #[arg(long, value_enum)]
         keep: Keep,
@@ -56,9 +57,9 @@ impl Command {
                 true => println!("Retrying the failed uploads. `goosefs fsadmin persist ls` shows those that remain."),
                 false => println!("There is no failed upload to retry."),
             },
-            Command::Resolve { mut path, keep } => {
-                let context = place::translate(vec![&mut path], context).await?;
-                Box::pin(resolve(&context.connect_at(&[&path]).await?, &path.path, keep)).await?
+            Command::Resolve { path, keep } => {
+                let Operand { fs, path } = path.connect(context).await?;
+                Box::pin(resolve(&fs, &path.path, keep)).await?
             }
         }
         Ok(ExitCode::SUCCESS)

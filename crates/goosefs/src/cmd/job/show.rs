@@ -50,7 +50,7 @@ pub fn print_result(job: &JobStatus) {
         let failed = job.failed.unwrap_or_default().files;
         println!("Job {id} {state}: {} done, {} skipped, {failed} failed", tally(job.done), tally(job.skipped));
         if failed > 0 {
-            eprintln!("goosefs: fix the causes above, then run `goosefs job retry {id}`");
+            eprintln!("goosefs: fix the causes above, then run `{} job retry {id}`", crate::cmd::place::program());
         }
     }
 }

@@ -83,7 +83,11 @@ impl Options {
 impl FollowOptions {
     pub async fn follow(&self, fs: &FileSystem, job: JobStatus) -> CommandResult {
         if !self.json && (self.detach || !job.dry_run) {
-            println!("Submitted job {0}; it runs until it ends or `goosefs job cancel {0}` stops it", job.id);
+            println!(
+                "Submitted job {0}; it runs until it ends or `{1} job cancel {0}` stops it",
+                job.id,
+                crate::cmd::place::program()
+            );
         }
         if !self.detach {
             return wait(fs, job, self.json).await;
@@ -125,5 +129,7 @@ pub async fn wait(fs: &FileSystem, mut job: JobStatus, json: bool) -> CommandRes
 }
 
 async fn poll(fs: &FileSystem, id: u64) -> anyhow::Result<JobStatus> {
-    fs.poll_job(id).await.with_context(|| format!("the job was not canceled (follow it with `goosefs job wait {id}`)"))
+    fs.poll_job(id).await.with_context(|| {
+        format!("the job was not canceled (follow it with `{} job wait {id}`)", crate::cmd::place::program())
+    })
 }

@@ -3,7 +3,7 @@
 use super::caller::CallerSettings;
 use super::{StoreOptions, freshness, parse_read, parse_write};
 use crate::cmd::store_flags::{warn_about_empty_prefix, with_notice};
-use crate::cmd::{CommandResult, Context};
+use crate::cmd::{CommandResult, Context, place};
 use anyhow::Context as _;
 use client::{FileSystem, NewNamespace};
 use std::process::ExitCode;
@@ -69,8 +69,9 @@ pub async fn run(args: Args, context: &Context) -> CommandResult {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Fails if the namespace lacks a site-wide security option.
+/// Fails if the namespace lacks a site-wide security option, or has a write policy that a mount refuses.
 pub fn check(context: &Context, namespace: &NewNamespace) -> anyhow::Result<()> {
+    place::check_write_type(namespace.write_policy, &context.settings)?;
     let is_given = |name: &str| namespace.properties.contains_key(name) || namespace.secrets.contains_key(name);
     Ok(crate::settings::stores::check_namespace(&context.settings, &namespace.ufs_uri, is_given)?)
 }

@@ -1,7 +1,7 @@
 //! `goosefs ns setPolicy` and `unsetPolicy`
 
 use super::{freshness, parse_read, parse_write};
-use crate::cmd::{CommandResult, Context};
+use crate::cmd::{CommandResult, Context, place};
 use std::process::ExitCode;
 use types::{ErrorKind, FreshnessPolicy, ReadPolicy, WriteType};
 
@@ -39,6 +39,7 @@ pub struct UnsetArgs {
 
 pub async fn run_set(args: &SetArgs, context: &Context) -> CommandResult {
     let name = args.name.trim_matches('/');
+    place::check_write_type(args.policies.write, &context.settings)?;
     let (fs, Policies { write, read, freshness }) = (context.connect().await?, &args.policies);
     if write.is_some() || read.is_some() {
         fs.set_policy(name, write.map(Some), read.map(Some)).await?;

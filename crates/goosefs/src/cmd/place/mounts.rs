@@ -1,12 +1,14 @@
 //! Maps a local path on a mount to its cluster and its path there. The mount's daemon supplies both.
 
+use crate::cmd::mount;
 use crate::settings::client::ZONE;
 use crate::settings::{Settings, network, tls, zookeeper};
 use ::fuse::Mounted;
-use anyhow::Context as _;
+use anyhow::{Context as _, anyhow, ensure};
 use client::ClientOptions;
 use rpc::security::Role;
 use std::collections::BTreeMap;
+use std::io;
 use std::path::{Path, PathBuf};
 use types::GfsPath;
 
@@ -51,7 +53,17 @@ pub fn describe_cluster(settings: &Settings, cluster: &ClientOptions) -> BTreeMa
 /// Returns `None` if the absolute path `local` is on no GooseFS mount. It need not exist, and no link is followed.
 pub fn on_mount(local: &Path, settings: &Settings) -> anyhow::Result<Option<OnMount>> {
     let Some(mounted) = Mounted::containing(local) else { return Ok(None) };
-    let origin = mounted.origin()?;
+    let not_own = || format!("only the account that mounted {} can run commands here", mounted.mount_point.display());
+    let origin = mounted.origin().map_err(|error| match &error {
+        ::fuse::Error::System { source, .. } if source.kind() == io::ErrorKind::PermissionDenied => anyhow!(not_own()),
+        _ => error.into(),
+    })?;
+    // The servers of a store's mount accept only its own certificate. Root may have put that into its settings.
+    if !mounted.is_own() && !mount::is_private(settings) {
+        let cluster_name = origin.settings.get_key_value(tls::CLUSTER_NAME);
+        let described = settings.with_flags(cluster_name.map(|(key, name)| (key.clone(), name.clone())))?;
+        ensure!(!mount::is_private(&described), not_own());
+    }
     let rest = local.strip_prefix(&mounted.mount_point)?;
     let rest = rest.to_str().with_context(|| format!("cannot use {}: the name is not UTF-8", local.display()))?;
     // Another account must not choose the CA that the caller trusts, or the files that the caller sends.

@@ -15,7 +15,7 @@ pub async fn find_store(uri: &StoreUri, context: &Context) -> anyhow::Result<Opt
     if let Some(fs) = configured_cluster(&context.settings).await? {
         for path in paths_of(uri, &fs).await? {
             names.push(path.to_string());
-            found.push(Located { context: context.clone(), path: path.into(), mount_point: None });
+            found.push(Located { context: context.clone(), path: path.into() });
         }
     }
     // A bind mount repeats a cluster, and so do settings that point at a private one.
@@ -33,14 +33,10 @@ pub async fn find_store(uri: &StoreUri, context: &Context) -> anyhow::Result<Opt
             continue;
         }
         visited.push(masters);
-        let context = Context::new(mount.settings);
+        let context = context.through(&mount);
         for path in paths_of(uri, &context.connect().await?).await? {
             names.push(mount.mount_point.join(path.below(&mount.path).unwrap_or_default()).display().to_string());
-            found.push(Located {
-                context: context.clone(),
-                path: path.into(),
-                mount_point: Some(mount.mount_point.clone()),
-            });
+            found.push(Located { context: context.clone(), path: path.into() });
         }
     }
     ensure!(found.len() <= 1, "{uri} is mounted more than once; name one of these paths: {}", names.join(", "));

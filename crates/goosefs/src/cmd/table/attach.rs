@@ -40,5 +40,5 @@ pub async fn run(args: Args, fs: &FileSystem) -> CommandResult {
         ignore_problems: args.ignore_sync_errors,
     };
     let tables = fs.attach_database(request).await?;
-    print(&format!("Database {name} attached\n{}", ls::table_columns(&tables)))
+    print(&(format_line!("Database {name} attached") + &ls::table_columns(&tables)))
 }

@@ -35,7 +35,8 @@ pub async fn run(args: Args, fs: &FileSystem) -> CommandResult {
     let selector = Some(Name { db, table: args.table }.select(args.partitions));
     let table = fs.describe_table(DescribeTableRequest { selector, measure: false }).await?;
     let names: Vec<&str> = table.partitions.iter().map(|partition| partition.name.as_str()).collect();
-    show(stat::document(&table, json!(names)), format!("{}\n{}\n", stat::heading(&table), names.join("\n")))
+    let lines: Vec<String> = names.iter().map(|name| crate::streams::one_line(name.to_string())).collect();
+    show(stat::document(&table, json!(names)), format!("{}\n{}\n", stat::heading(&table), lines.join("\n")))
 }
 
 pub fn table_columns(tables: &[TableSummary]) -> String {

@@ -45,6 +45,7 @@ pub fn heading(table: &DescribeTableResponse) -> String {
     let TableSummary { name, format, path, problem } = table.table.clone().unwrap_or_default();
     let heading =
         format!("{name}: {format} table at {path}, {} of {} partitions", table.partitions.len(), table.partition_count);
+    let heading = crate::streams::one_line(heading);
     if problem.is_empty() { heading } else { format!("{heading}\nWarning: {problem}") }
 }
 

@@ -38,8 +38,9 @@ pub async fn is_copied(fs: &FileSystem, record: Option<&Record>, from: &Path, to
     if !record.is_some_and(|record| record.is_leftover(to, existing.file)) {
         bail!(
             "cannot copy {} to {to}: the destination is an incomplete file that belongs to another \
-             writer; wait until it is complete, or remove it with goosefs fs rm {}",
+             writer; wait until it is complete, or remove it with {} fs rm {}",
             from.display(),
+            crate::cmd::place::program(),
             types::shell_word(to.as_str())
         );
     }

@@ -11,7 +11,7 @@ pub fn finding(stores: Vec<StoreQuirks>) -> Finding {
     for StoreQuirks { path, ufs_uri, quirks, .. } in stores {
         let weaker: Vec<&str> = quirks.iter().filter_map(Quirk::weaker_guarantee).collect();
         for sentence in &weaker {
-            text.push_str(&format!("    {path} ({ufs_uri}): {sentence}\n"));
+            text.push_str(&format_line!("    {path} ({ufs_uri}): {sentence}"));
         }
         let names: Vec<&str> = quirks.iter().map(Quirk::name).collect();
         documents.push(json!({ "mount": path, "ufsUri": ufs_uri, "quirks": names, "weakerGuarantees": weaker }));

@@ -30,14 +30,14 @@ fn format_text(files: &[DamagedFile]) -> String {
         out.push_str("Files whose only copy is damaged:\n");
         for file in damaged {
             let DamagedFile { path, offset, host, rpc_port, .. } = file;
-            out.push_str(&format!("    {path} at byte {offset}: {} on {host}:{rpc_port}\n", block_name(file)));
+            out.push_str(&format_line!("    {path} at byte {offset}: {} on {host}:{rpc_port}", block_name(file)));
         }
         out.push_str("Write them again from their source, or remove them.\n");
     }
     if !missing.is_empty() {
         out.push_str("Unpersisted files with blocks that no live worker has:\n");
         for file in missing {
-            out.push_str(&format!("    {} at byte {}: {}\n", file.path, file.offset, block_name(file)));
+            out.push_str(&format_line!("    {} at byte {}: {}", file.path, file.offset, block_name(file)));
         }
         out.push_str("Start any stopped workers; if all are running, write these files again or remove them.\n");
     }

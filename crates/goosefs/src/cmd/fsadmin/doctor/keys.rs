@@ -33,16 +33,16 @@ fn format_text(keys: &SkippedKeys) -> String {
     let mut out =
         String::from("Hidden store keys (invalid paths or shadowed names), as listed since the master started:\n");
     for ((mount, uri), directories) in by_mount(keys) {
-        out.push_str(&format!("    {mount} ({uri}): {}\n", total(&directories)));
+        out.push_str(&format_line!("    {mount} ({uri}): {}", total(&directories)));
         for directory in directories {
-            out.push_str(&format!("        in {}: {}\n", directory.path, directory.count));
+            out.push_str(&format_line!("        in {}: {}", directory.path, directory.count));
             for sample in &directory.samples {
-                out.push_str(&format!("            {}: {}\n", sample.key, sample.why));
+                out.push_str(&format_line!("            {}: {}", sample.key, sample.why));
             }
         }
     }
     if keys.forgotten > 0 {
-        out.push_str(&format!("    in directories that the master no longer tracks: {}\n", keys.forgotten));
+        out.push_str(&format_line!("    in directories that the master no longer tracks: {}", keys.forgotten));
     }
     out.push_str(
         "Rename or delete these objects in the store, then refresh their directories with goosefs fs ls -f.\n",

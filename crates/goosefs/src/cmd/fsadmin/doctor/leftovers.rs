@@ -7,7 +7,7 @@ use serde_json::json;
 pub fn finding(leftovers: Vec<Leftover>) -> Finding {
     let (mut text, mut documents) = (String::new(), Vec::new());
     for Leftover { uri, reason } in leftovers {
-        text.push_str(&format!("    {}: {reason}\n", uri.escape_debug()));
+        text.push_str(&format_line!("    {}: {reason}", uri.escape_debug()));
         documents.push(json!({ "uri": uri, "reason": reason }));
     }
     if !text.is_empty() {

@@ -68,23 +68,23 @@ pub async fn check(fs: &FileSystem, repair: bool) -> anyhow::Result<Finding> {
 
 fn write_findings(out: &mut String, findings: &[AuditFinding], count: u64) {
     for finding in findings {
-        out.push_str(&format!("    {}: {}\n", finding.kind, finding.what));
+        out.push_str(&format_line!("    {}: {}", finding.kind, finding.what));
         match (finding.repaired, finding.refusal.as_str()) {
             (true, _) => {}
-            (false, "") => out.push_str(&format!("        {}\n", finding.advice)),
-            (false, refusal) => out.push_str(&format!("        not repaired: {refusal}\n")),
+            (false, "") => out.push_str(&format_line!("        {}", finding.advice)),
+            (false, refusal) => out.push_str(&format_line!("        not repaired: {refusal}")),
         }
     }
     let shown = u64::try_from(findings.len()).unwrap_or(u64::MAX);
     if count > shown {
-        out.push_str(&format!("    and {} more\n", count - shown));
+        out.push_str(&format_line!("    and {} more", count - shown));
     }
 }
 
 fn format_text(summary: &AuditSummary, repair: bool) -> String {
     let mut out = String::new();
     if summary.repaired_count > 0 {
-        out.push_str(&format!("Repaired: {}\n", summary.repaired_count));
+        out.push_str(&format_line!("Repaired: {}", summary.repaired_count));
         write_findings(&mut out, &summary.repaired, summary.repaired_count);
     }
     if summary.unrepaired_count > 0 {
@@ -104,7 +104,7 @@ fn format_text(summary: &AuditSummary, repair: bool) -> String {
         ));
     }
     if summary.uncounted > 0 && !out.is_empty() {
-        out.push_str(&format!("Not counted because of concurrent changes: {} directories\n", summary.uncounted));
+        out.push_str(&format_line!("Not counted because of concurrent changes: {} directories", summary.uncounted));
     }
     out
 }

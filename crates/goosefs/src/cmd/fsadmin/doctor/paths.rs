@@ -105,7 +105,7 @@ fn finding(faults: &BTreeMap<Fault, BTreeSet<String>>) -> Finding {
         let is_problem = matches!(fault, Fault::Problem(_));
         is_healthy &= !is_problem;
         let label = if is_problem { "" } else { "Warning: " };
-        text.push_str(&format!("    {label}{}{message}\n", subject(workers)));
+        text.push_str(&format_line!("    {label}{}{message}", subject(workers)));
         documents.push(json!({ "workers": workers, "problem": is_problem, "text": message }));
     }
     let healthy_summary = "this host reaches every worker, and every worker reaches the same stores as the masters";

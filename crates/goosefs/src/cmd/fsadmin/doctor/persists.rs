@@ -13,12 +13,12 @@ pub fn finding(FailedPersists { mut files, not_listed }: FailedPersists) -> Find
     for file in files {
         let state =
             if file.parked { "parked".to_owned() } else { format!("retrying after {} failures", file.failures) };
-        text.push_str(&format!("    {} ({state}): {}\n", file.path, file.error));
+        text.push_str(&format_line!("    {} ({state}): {}", file.path, file.error));
         documents
             .push(json!({ "path": file.path, "parked": file.parked, "failures": file.failures, "error": file.error }));
     }
     if not_listed > 0 {
-        text.push_str(&format!("    and {not_listed} more\n"));
+        text.push_str(&format_line!("    and {not_listed} more"));
     }
     Finding::new("no upload is parked or failing", text, json!({ "files": documents, "notListed": not_listed }))
 }

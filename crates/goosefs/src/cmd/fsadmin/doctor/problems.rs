@@ -29,7 +29,7 @@ impl Problems {
 
     /// Returns one line for each problem below `heading`, or nothing if there is no problem.
     pub fn to_text(&self, heading: &str) -> String {
-        let lines: Vec<String> = self.0.iter().map(|(server, _, text)| format!("    {server}: {text}\n")).collect();
+        let lines: Vec<String> = self.0.iter().map(|(server, _, text)| format_line!("    {server}: {text}")).collect();
         if lines.is_empty() { String::new() } else { format!("{heading}\n{}", lines.concat()) }
     }
 

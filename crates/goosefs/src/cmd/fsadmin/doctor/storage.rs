@@ -17,9 +17,9 @@ fn format_text(lost: &[LostStorage]) -> String {
     }
     let mut out = String::from("Storage directories that no longer accept writes, by worker:\n");
     for worker in lost {
-        out.push_str(&format!("    {}:{}\n", worker.host, worker.port));
+        out.push_str(&format_line!("    {}:{}", worker.host, worker.port));
         for directory in &worker.directories {
-            out.push_str(&format!("        {directory}\n"));
+            out.push_str(&format_line!("        {directory}"));
         }
     }
     out.push_str(

@@ -7,7 +7,7 @@ use serde_json::json;
 pub fn finding(failures: Vec<StoreFailure>) -> Finding {
     let (mut text, mut documents) = (String::new(), Vec::new());
     for StoreFailure { path, ufs_uri, error } in failures {
-        text.push_str(&format!("    {path} ({ufs_uri}): {error}\n"));
+        text.push_str(&format_line!("    {path} ({ufs_uri}): {error}"));
         documents.push(json!({ "mount": path, "ufsUri": ufs_uri, "error": error }));
     }
     if !text.is_empty() {

@@ -39,7 +39,8 @@ impl Stores {
         if let Some(existing) = fs.namespaces().await?.iter().find(|namespace| namespace.name == name) {
             ensure!(
                 entry.describes(existing),
-                "its uri and readOnly cannot change; restore them, or run: goosefs ns delete {name}"
+                "its uri and readOnly cannot change; restore them, or run: goosefs ns delete {}",
+                types::shell_word(format!("/{name}"))
             );
             update(&fs, name, options.clone()).await?;
         } else {
