@@ -7,6 +7,7 @@ use crate::error::to_s3;
 use crate::exchange::{Budget, Exchange};
 use crate::keys::Keys;
 use crate::metrics::Metrics;
+use crate::socket::ClientSocket;
 use client::files::{Entry, Files, List};
 use client::guard::Guard;
 use client::{FileSystem, MakeDirectory};
@@ -85,13 +86,16 @@ pub(crate) struct Call {
     pub uri: Uri,
     pub headers: HeaderMap,
     pub trailers: Option<Trailers>,
+    /// Set if the request is for an open-ended range.
+    pub socket: Option<Arc<ClientSocket>>,
 }
 
 impl Call {
     /// Separates a request's context from its input.
     pub fn split<T>(shared: &Arc<Shared>, mut request: S3Request<T>) -> (Call, T) {
         let admitted = request.extensions.remove().expect("authentication precedes every operation");
-        (Call::new(shared, Exchange::of(&request.extensions), admitted, request.headers), request.input)
+        let call = Call::new(shared, Exchange::of(&request.extensions), admitted, request.headers);
+        (Call { socket: request.extensions.remove(), ..call }, request.input)
     }
 
     pub fn new(shared: &Arc<Shared>, exchange: Arc<Exchange>, admitted: Admitted, mut headers: HeaderMap) -> Call {
@@ -108,6 +112,7 @@ impl Call {
             uri,
             headers,
             trailers,
+            socket: None,
         }
     }
 

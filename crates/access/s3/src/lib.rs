@@ -27,6 +27,7 @@ mod object;
 mod op;
 mod part;
 mod server;
+mod socket;
 mod storage;
 mod tags;
 mod unsupported;

@@ -12,11 +12,13 @@ mod verified;
 
 use crate::call::Shared;
 use crate::credentials::Credentials;
+use crate::socket::ClientSocket;
 use crate::{Error, GatewayConfig, heartbeat};
 use futures::future::BoxFuture;
 use handler::{Admission, Handler};
 use rpc::security::web::{ConnectionOptions, WebPort};
 use std::net::SocketAddr;
+use std::os::fd::{AsRawFd, BorrowedFd};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
@@ -123,7 +125,13 @@ impl Server {
         // A child token has its own lock, which keeps connections from contending on every poll.
         let (handler, stopping) = (self.handler.clone(), self.stopping.child_token());
         let options = ConnectionOptions { idle_timeout, keep_alive: admission == Admission::Served, stopping };
-        self.port.connection((socket, address), options, move |request| {
+        let descriptor = socket.as_raw_fd();
+        self.port.connection((socket, address), options, move |mut request| {
+            // SAFETY: The connection calls this closure, and owns the open socket while it does.
+            let socket = unsafe { BorrowedFd::borrow_raw(descriptor) };
+            if let Some(socket) = ClientSocket::for_request(request.headers(), socket) {
+                request.extensions_mut().insert(socket);
+            }
             Box::pin(handler.clone().respond(request, admission))
         })
     }

@@ -42,6 +42,9 @@ pub enum Opening {
     Range(Range<u64>),
     /// A request that the known version would make fail. It is checked under every freshness.
     Refusal,
+    /// A request that asks whether the object has changed. It is checked under every freshness but `never`, and fails
+    /// if the store does.
+    Revalidation,
 }
 
 impl Opening {
@@ -52,6 +55,7 @@ impl Opening {
             Opening::Suffix => of_kind(Kind::Suffix),
             Opening::Range(range) => wire::Opening { start: range.start, end: range.end, ..of_kind(Kind::Range) },
             Opening::Refusal => of_kind(Kind::Refusal),
+            Opening::Revalidation => of_kind(Kind::Revalidation),
         }
     }
 }
@@ -64,7 +68,8 @@ impl Files {
     }
 
     /// Like [`Files::object`]. With the default freshness and [`Lookup::headers`], the master checks the version in the
-    /// under store for an `opening`, unless it has just done so. If the store fails, the known version is returned.
+    /// under store for an `opening`, unless it has just done so. If the store fails, the known version is returned,
+    /// except for [`Opening::Revalidation`].
     pub async fn open_object(&self, key: &ObjectKey, options: Lookup, opening: Option<Opening>) -> Result<Entry> {
         let opening = opening.as_ref().map(Opening::to_wire);
         let view = if key.is_marker { View::Marker } else { View::Object };

@@ -265,7 +265,8 @@ impl Files {
         let opening = request.opening.filter(|_| request.headers).map(parse_opening);
         // The second iteration handles an object that changed before its headers were read.
         for fresh in [freshness(request.freshness)?, Freshness::Always] {
-            let answer = (request.will_read && view == View::Object).then(PreviewAnswer::default);
+            let answer =
+                (view == View::Object && (request.will_read || opening.is_some())).then(PreviewAnswer::default);
             let answer = answer.as_ref();
             let object = ObjectRead { opening, preview: answer };
             let lookup = match view {
@@ -313,6 +314,9 @@ impl Files {
         let operation = request.operation.map(from_admin);
         let to = path(Some(&request.to))?;
         let op = Rename { path: path(Some(&request.path))?, to: to.clone() };
+        if !request.content_type.is_empty() {
+            Box::pin(self.fs.add_content_type(principal, &op.path, request.content_type)).await?;
+        }
         if !request.replace {
             return self.fs.rename_path(principal, operation, op, request.persist).await;
         }
@@ -360,6 +364,7 @@ fn parse_opening(requested: wire::Opening) -> Opening {
         opening::Kind::Suffix => Opening::Suffix,
         opening::Kind::Range => Opening::Range { start: requested.start, end: requested.end },
         opening::Kind::Refusal => Opening::Refusal,
+        opening::Kind::Revalidation => Opening::Revalidation,
     }
 }
 

@@ -1,6 +1,6 @@
 //! The names to which table formats and job committers give a meaning.
 
-use meta::{Read, StoreError};
+use meta::{Caller, Read, Status, StoreError};
 use types::{GfsPath, InodeId, Name};
 
 /// Prefixes of the files that declare their directory complete.
@@ -8,7 +8,8 @@ const COMMIT_MARKERS: [&str; 2] = ["_SUCCESS", "_committed_"];
 /// Prefixes of the directories in which Hadoop, Spark and Hive stage the output of a job.
 const STAGING_DIRECTORIES: [&str; 3] = ["_temporary", ".spark-staging", ".hive-staging"];
 /// The logs of Delta Lake, Hudi and Spark's streaming sink. Everything below such a directory belongs to the log.
-const UNIQUE_LOGS: [&str; 3] = ["_delta_log", ".hoodie", "_spark_metadata"];
+const UNIQUE_LOGS: [&str; 3] = [DELTA_LOG, ".hoodie", "_spark_metadata"];
+const DELTA_LOG: &str = "_delta_log";
 /// The logs of Iceberg, Lance and Paimon.
 const COMMON_LOGS: [CommonLog; 3] = [
     CommonLog { directory: "metadata", is_entry: is_iceberg_entry, samples_after: &["0", "snap-", "v"] },
@@ -17,6 +18,9 @@ const COMMON_LOGS: [CommonLog; 3] = [
 ];
 /// The number of consecutive names in each sample of a directory.
 const SAMPLE_SIZE: usize = 4;
+const DATA_FILE_SUFFIXES: [&str; 3] = [".parquet", ".orc", ".lance"];
+/// The forms of a random id in a file's name, with `x` for a hexadecimal digit.
+const RANDOM_IDS: [&str; 2] = ["xxxxxxxx-xxxx-xxxx-xxxx-xxxxxxxxxxxx", "xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx"];
 
 /// A log whose directory has a name that other programs use too, so that only its entries identify it.
 struct CommonLog {
@@ -65,6 +69,31 @@ pub fn holds_log(read: &dyn Read, name: &str, directory: InodeId) -> Result<bool
         let sample = meta::children(read, directory, Name::new(after).ok().as_ref(), SAMPLE_SIZE)?;
         if sample.iter().any(|(name, inode)| !inode.is_directory() && (log.is_entry)(name.as_str())) {
             return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Returns whether a path names a Parquet, ORC or Lance file with a random id. Only [below a table](is_below_table) is
+/// such a file never rewritten: other writers derive ids from a job or a query.
+pub fn has_data_file_name(path: &GfsPath) -> bool {
+    let name = path.file_name();
+    let fits = |(byte, form): (&u8, u8)| if form == b'x' { byte.is_ascii_hexdigit() } else { *byte == form };
+    let has_id = |id: &&str| name.as_bytes().windows(id.len()).any(|part| part.iter().zip(id.bytes()).all(fits));
+    DATA_FILE_SUFFIXES.iter().any(|suffix| name.ends_with(suffix)) && RANDOM_IDS.iter().any(has_id)
+}
+
+/// Returns whether a directory above an entry, in the same mount, has a known log of Delta Lake, Iceberg, Lance or
+/// Paimon.
+pub fn is_below_table(read: &dyn Read, entry: &Status) -> Result<bool, StoreError> {
+    let ancestors = std::iter::successors(entry.spot.path.parent(), GfsPath::parent);
+    for table in ancestors.take_while(|ancestor| ancestor.is_within(&entry.mount.path)) {
+        for name in COMMON_LOGS.iter().map(|log| log.directory).chain([DELTA_LOG]) {
+            let Ok(path) = Name::new(name).and_then(|name| table.join(&name)) else { continue };
+            let Ok(Status { spot: log, .. }) = meta::status(read, &Caller::system(), &path)? else { continue };
+            if log.inode.is_directory() && (name == DELTA_LOG || holds_log(read, name, log.inode.id)?) {
+                return Ok(true);
+            }
         }
     }
     Ok(false)

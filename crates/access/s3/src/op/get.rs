@@ -2,6 +2,7 @@
 
 mod early_read;
 mod opening;
+mod paced;
 
 use crate::attributes::{Attributes, CONTENT_HEADERS};
 use crate::call::{Call, parameters};
@@ -26,10 +27,10 @@ use ufs::PrefetchKind;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(super) async fn get_object(call: &Call, input: dto::GetObjectInput) -> S3Result<dto::GetObjectOutput> {
-    let is_revalidation = call.header("if-none-match").is_some() || call.header("if-modified-since").is_some();
+    let is_revalidation = opening::is_revalidation(call);
     let reads_start = !is_revalidation && call.header("range").is_none_or(|range| range.starts_with("bytes=0-"));
     for _ in 0..OPEN_ATTEMPTS {
-        let opening = opening::of_range(call, input.range);
+        let opening = opening::of_get(call, input.range);
         let (mut entry, early) = if reads_start {
             (call.open_to_read(&input.bucket, &input.key, opening).await?, None)
         } else if is_revalidation || !PrefetchKind::EarlyRead.is_enabled() {
@@ -44,7 +45,7 @@ pub(super) async fn get_object(call: &Call, input: dto::GetObjectInput) -> S3Res
         let selection = Selection::new(call, &entry, input.range, input.part_number)?;
         let content = match early.and_then(|early| early.into_content_of(&entry, &selection.range)) {
             Some(content) => Some(content),
-            None => call.read(&entry, selection.range.clone()).await?,
+            None => paced::read(call, &entry, selection.range.clone()).await?,
         };
         if let Some(content) = content {
             call.shared.guard.record_user_read(&call.user, &entry);

@@ -30,7 +30,8 @@ pub struct Demand {
     pub fresh: Freshness,
     /// Store requests that were sent after this moment are current.
     pub began: Monotonic,
-    /// The call is an S3 listing. Its client may delete anything that the listing omits.
+    /// The call is an S3 listing, or a revalidation, which has the same bound. Its client may delete anything that the
+    /// response does not mention.
     pub is_key_listing: bool,
     /// Several lookups in one directory may be replaced by a listing of it.
     pub may_list_neighbours: bool,

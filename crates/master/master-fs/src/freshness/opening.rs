@@ -6,6 +6,7 @@
 use super::bound::{Bound, Demand, Freshness};
 use super::recheck::position_of;
 use crate::FileSystem;
+use master_shared::conventions::{has_data_file_name, is_below_table};
 use meta::Status;
 use types::{FreshnessPolicy, Monotonic};
 
@@ -24,6 +25,9 @@ pub enum Opening {
     Refusal,
     /// The entry makes the object missing: it is a directory of that name, or a file above it.
     Obstacle,
+    /// A signed GET that asks whether the object has changed. [`FileSystem::object_status`] gives it the bound of a
+    /// listing.
+    Revalidation,
 }
 
 impl FileSystem {
@@ -48,7 +52,9 @@ impl FileSystem {
         let recently = Monotonic(demand.began.0.saturating_sub(self.shared().config.reuse_windows.same_query));
         match opening {
             Opening::Refusal => Some(demand.began),
+            Opening::Revalidation => None,
             _ if !is_default => None,
+            Opening::Status | Opening::Suffix if self.is_never_rewritten(entry) => None,
             Opening::Status => {
                 let position = position_of(&entry.spot);
                 let listed_at = self.checks.ranges(entry.spot.parent, |ranges| Some(ranges.containing(position)?.1.at));
@@ -59,8 +65,14 @@ impl FileSystem {
                 let length = entry.spot.inode.file()?.length;
                 let has_first_byte = start == 0;
                 let has_last_byte = start < length && end >= length;
-                (has_first_byte != has_last_byte).then_some(recently)
+                (has_first_byte != has_last_byte && !self.is_never_rewritten(entry)).then_some(recently)
             }
         }
+    }
+
+    /// Returns whether an entry is a data file of a table that gives each new file a new name.
+    fn is_never_rewritten(&self, entry: &Status) -> bool {
+        has_data_file_name(&entry.spot.path)
+            && self.shared().read_any(|read| is_below_table(read, entry)).unwrap_or(false)
     }
 }

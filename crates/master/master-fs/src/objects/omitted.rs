@@ -3,7 +3,7 @@
 
 use super::{if_present, store_key};
 use crate::cursor::PassedKey;
-use crate::freshness::{ListPlan, just_before};
+use crate::freshness::{Demand, ListPlan, Opening, just_before};
 use crate::{EntryPage, FileSystem, Freshness, ObjectRead, Order, PageQuery};
 use master_shared::error::Error;
 use master_shared::level::KeyedEntry;
@@ -40,7 +40,10 @@ impl FileSystem {
         fresh: Freshness,
         object: ObjectRead<'_>,
     ) -> Result<Status, Error> {
-        let status = self.status_to_read(principal, path, self.demand(fresh), object).await;
+        // Icechunk deletes the listed chunks that its revalidated root does not lead to, so both must be current.
+        let is_key_listing = object.opening == Some(Opening::Revalidation);
+        let demand = Demand { is_key_listing, ..self.demand(fresh) };
+        let status = self.status_to_read(principal, path, demand, object).await;
         let is_taken = status.as_ref().map_or_else(
             |error| !matches!(error, Error::Rejected(Reject::NotFound(_))),
             |status| !status.spot.inode.is_directory(),
@@ -49,7 +52,7 @@ impl FileSystem {
         let Some(directory) = if_present(self.known_directory(&parent).await)? else { return status };
         let find = || self.checks.omitted_at(directory.spot.inode.id, path.file_name())?.entry;
         if find().is_some() {
-            let plan = ListPlan::plain(self.listing_bound(&directory, self.demand(fresh)));
+            let plan = ListPlan::plain(self.listing_bound(&directory, demand));
             self.cover(&directory, &just_before(path.file_name()), plan).await?;
         }
         find().map_or(status, |entry| Ok(directory.stand_in(&entry)))

@@ -3,6 +3,7 @@
 //! A listing has no headers, so the first GET of a listed object needs a HEAD too. Only the lookup decides which version
 //! is served.
 
+use super::paced;
 use crate::call::Call;
 use crate::content::Content;
 use client::Freshness;
@@ -61,6 +62,6 @@ async fn known_without_headers(call: &Call, input: &dto::GetObjectInput) -> Opti
 /// Ignores errors, because the caller then repeats the read and reports them.
 async fn open(call: &Call, entry: &Entry, range: Option<dto::Range>) -> Option<EarlyRead> {
     let range = range?.check(entry.status.length).ok()?;
-    let content = call.read(entry, range.clone()).await.ok()??;
+    let content = paced::read(call, entry, range.clone()).await.ok()??;
     Some(EarlyRead { file: entry.status.file, range, content })
 }

@@ -1,14 +1,29 @@
 //! Tells the master which requests may open an object, so that it checks their version. See `design/freshness.md`.
 
 use super::part_range;
-use crate::call::Call;
+use crate::call::{Call, parameter};
 use crate::layout::Layout;
 use crate::{conditions, object};
 use client::files::{Entry, Opening};
 use s3s::dto;
 
-/// Classifies a GET. Only the master knows yet whether a range reaches the end of the object.
-pub(super) fn of_range(call: &Call, range: Option<dto::Range>) -> Option<Opening> {
+/// Classifies a GET by its conditions and its range.
+pub(super) fn of_get(call: &Call, range: Option<dto::Range>) -> Option<Opening> {
+    // Browsers revalidate public and presigned URLs all the time, and cannot delete anything.
+    let is_presigned = || ["X-Amz-Signature", "Signature"].iter().any(|name| parameter(&call.uri, name).is_some());
+    if is_revalidation(call) && !call.is_anonymous && !is_presigned() {
+        return Some(Opening::Revalidation);
+    }
+    of_range(call, range)
+}
+
+/// Returns whether a request asks for the object only if it has changed.
+pub(super) fn is_revalidation(call: &Call) -> bool {
+    call.header("if-none-match").is_some() || call.header("if-modified-since").is_some()
+}
+
+/// Classifies a range. Only the master knows yet whether a range reaches the end of the object.
+fn of_range(call: &Call, range: Option<dto::Range>) -> Option<Opening> {
     // Such a client cannot mix versions.
     if call.header("if-match").is_some_and(|etags| etags != "*") {
         return None;
