@@ -11,8 +11,8 @@ use proto::admin::{
     ChangeMembersRequest, CheckStoresRequest, CheckpointNowRequest, CompactMetastoreRequest, CompactMetastoreResponse,
     DamagedFile, DamagedFilesRequest, ElectRequest, EvictionReportResponse, MasterInfoRequest, MetadataReportRequest,
     MetadataReportResponse, ProveStoreRequest, ProveStoreResponse, QuarantinedFile, QuarantinedRequest,
-    ReloadSettingsResponse, SettingWarning, SettingWarningsRequest, SkippedKeysRequest, SkippedKeysResponse,
-    StoreFailure,
+    ReloadSettingsResponse, RequestReportRequest, SettingWarning, SettingWarningsRequest, SkippedKeysRequest,
+    SkippedKeysResponse, StoreFailure,
 };
 use proto::grpc::block::{
     GetCapacityBytesPOptions, GetUsedBytesPOptions, GetWorkerLostStoragePOptions, GetWorkerReportPOptions, WorkerRange,
@@ -226,6 +226,17 @@ impl FileSystem {
         let response = self.shared.workers.call(worker, transport::eviction_report).await;
         let subject = || format!("the eviction of worker {}:{}", worker.host, worker.port);
         response.map_err(|status| Error::refused("report on", subject(), &status))
+    }
+
+    /// Returns the store requests that a worker's recent reads would have needed, by percent of its capacity. Errors:
+    /// Unimplemented for a worker before 0.7.0.
+    #[doc(hidden)]
+    pub async fn request_report(&self, worker: &WorkerStatus) -> Result<BTreeMap<u32, u64>> {
+        let call = |service| async move {
+            let report = WorkerAdminClient::new(service).request_report(RequestReportRequest {}).await?;
+            Ok(report.into_inner().requests.into_iter().collect())
+        };
+        self.shared.workers.call(worker, call).await.map_err(|status| Error::refused("call", "the worker", &status))
     }
 
     /// Makes a worker reload its settings and apply those that can change at run time. Call it again to see progress.

@@ -21,7 +21,7 @@ use crate::evict::{Eviction, Mode, merge_distance};
 use crate::presence::{PIECE_BYTES, Presence};
 use crate::tiers::Settings;
 use sample::Sample;
-use shadow::{Configuration, ShadowCache};
+use shadow::{Configuration, Outcome, ShadowCache};
 use std::collections::VecDeque;
 
 /// Capacities to simulate with the current policy, in percent of the current capacity.
@@ -46,6 +46,8 @@ const WINDOW_FACTOR: u64 = 8;
 const MIN_WINDOW_READS: u64 = 10_000;
 /// A change by more than 1/N of the capacity is large. Other files on the cache's disk cause frequent small ones.
 const LARGE_RESIZE_DIVISOR: u64 = 8;
+/// The size of the requests in which a worker fetches a long range.
+const REQUEST_BYTES: u64 = 4 << 20;
 
 /// The capacity of the real cache.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -96,6 +98,9 @@ pub struct Estimate {
     pub hits: u64,
     /// Estimated hits among [`HitRatioEstimates::read_bytes`].
     pub hit_bytes: u64,
+    /// Estimated requests to the under stores. Small reads can save many without a hit, because a miss fetches a whole
+    /// piece.
+    pub requests: u64,
 }
 
 /// Runs shadow caches beside the real cache to estimate their hit ratios.
@@ -121,12 +126,17 @@ struct Access {
     event: AccessEvent,
     /// The pieces that were read, or `None` for all of them.
     pieces: Option<Presence>,
+    /// The number of reads that did not continue their predecessor.
+    ranges: u64,
+    /// The offset at which the latest read ended.
+    end: u64,
 }
 
 impl Access {
     fn new(event: AccessEvent) -> Access {
         let is_partial = event.what.is_read() && event.read_bytes < event.length;
-        let mut access = Access { event, pieces: is_partial.then(|| Presence::empty(event.length)).flatten() };
+        let pieces = is_partial.then(|| Presence::empty(event.length)).flatten();
+        let mut access = Access { event, pieces, ranges: 1, end: event.offset + event.read_bytes };
         access.add_pieces(&event);
         access
     }
@@ -135,7 +145,17 @@ impl Access {
         self.event.bytes = self.event.bytes.max(read.bytes);
         self.event.read_bytes += read.read_bytes;
         self.event.missed_bytes += read.missed_bytes;
+        self.ranges += u64::from(read.offset != self.end);
+        self.end = read.offset + read.read_bytes;
         self.add_pieces(read);
+    }
+
+    /// Estimates the requests of a cache that lacks `fetched_bytes` of the pieces that were read.
+    fn requests(&self, fetched_bytes: u64) -> u64 {
+        let missed_ranges = self.pieces.as_ref().map_or(0, |pieces| {
+            scale(self.ranges, fetched_bytes, pieces.resident_bytes()).min(fetched_bytes.div_ceil(PIECE_BYTES))
+        });
+        missed_ranges.max(fetched_bytes.div_ceil(REQUEST_BYTES))
     }
 
     fn add_pieces(&mut self, read: &AccessEvent) {
@@ -165,6 +185,7 @@ struct ShadowMisses {
     shared_bytes: u64,
     /// Bytes that were hits in the real cache.
     own_bytes: u64,
+    requests: u64,
 }
 
 impl Counts {
@@ -274,7 +295,8 @@ impl Advisor {
             let lost_bytes = sum(&|counts| counts.shadows[index].own_bytes);
             let hit_bytes = (read_bytes - missed_bytes + gained_bytes).saturating_sub(lost_bytes);
             let Configuration { eviction, capacity_percent, .. } = configuration;
-            Estimate { eviction, capacity_percent, hits: scale(reads, hit_bytes, read_bytes), hit_bytes }
+            let requests = sum(&|counts| counts.shadows[index].requests);
+            Estimate { eviction, capacity_percent, hits: scale(reads, hit_bytes, read_bytes), hit_bytes, requests }
         });
         let hit_bytes = read_bytes - missed_bytes;
         HitRatioEstimates {
@@ -300,29 +322,31 @@ impl Advisor {
             * usize::try_from(self.simulation.sample.inverse_rate()).expect("usize has 64 bits")
     }
 
-    /// Counts a sampled read, of which each shadow cache has missed `missed_bytes`.
-    fn count_sampled(&mut self, read: &AccessEvent, missed_bytes: &[u64]) {
+    /// Counts a sampled read with its outcome in each shadow cache.
+    fn count_sampled(&mut self, access: &Access, outcomes: &[Outcome]) {
+        let read = &access.event;
         let weight = self.simulation.sample.inverse_rate();
         let counts = &mut self.counts[0];
         counts.sampled_reads += 1;
         counts.sampled_missed_bytes += weight * read.missed_bytes;
-        for (misses, bytes) in counts.shadows.iter_mut().zip(missed_bytes) {
-            misses.shared_bytes += weight * read.missed_bytes.min(*bytes);
-            misses.own_bytes += weight * bytes.saturating_sub(read.missed_bytes);
+        for (misses, outcome) in counts.shadows.iter_mut().zip(outcomes) {
+            misses.shared_bytes += weight * read.missed_bytes.min(outcome.missed_bytes);
+            misses.own_bytes += weight * outcome.missed_bytes.saturating_sub(read.missed_bytes);
+            misses.requests += weight * access.requests(outcome.fetched_bytes);
         }
-        let by_mode = missed_bytes.last_chunk().expect("the last shadow caches run the modes");
+        let by_mode = outcomes.last_chunk().expect("the last shadow caches run the modes");
         let capacity_bytes = self.capacity.capacity_bytes.saturating_sub(self.capacity.kept_bytes);
-        self.choice.record(weight * read.read_bytes, by_mode.map(|bytes| weight * bytes), capacity_bytes);
+        self.choice.record(weight * read.read_bytes, by_mode.map(|it| weight * it.missed_bytes), capacity_bytes);
     }
 
     /// Feeds a completed access to the shadow caches.
     fn simulate(&mut self, access: &Access) {
         let mode = self.mode();
-        let missed_bytes = self.simulation.access(access, self.capacity, mode);
-        let is_sampled = missed_bytes.is_some();
+        let outcomes = self.simulation.access(access, self.capacity, mode);
+        let is_sampled = outcomes.is_some();
         self.counts[0].reads += u64::from(access.event.what.is_read());
-        if let Some(missed_bytes) = missed_bytes.filter(|_| access.event.what.is_read()) {
-            self.count_sampled(&access.event, &missed_bytes);
+        if let Some(outcomes) = outcomes.filter(|_| access.event.what.is_read()) {
+            self.count_sampled(access, &outcomes);
         }
         let is_sampled_by_wider = self.wider.as_mut().and_then(|it| it.access(access, self.capacity, mode)).is_some();
         if is_sampled || is_sampled_by_wider {
@@ -412,8 +436,9 @@ impl Simulation {
         self.caches[0].is_half_full() && self.caches[0].block_count() < blocks
     }
 
-    /// Records an access. If the block is sampled, returns the bytes that each shadow cache missed.
-    fn access(&mut self, Access { event, pieces }: &Access, capacity: CacheCapacity, mode: Mode) -> Option<Vec<u64>> {
+    /// Records an access. If the block is sampled, returns its outcome in each shadow cache.
+    fn access(&mut self, access: &Access, capacity: CacheCapacity, mode: Mode) -> Option<Vec<Outcome>> {
+        let Access { event, pieces, .. } = access;
         self.sample.record(event.block, event.bytes);
         if !self.sample.contains(event.block) {
             return None;

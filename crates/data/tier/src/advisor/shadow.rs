@@ -20,6 +20,15 @@ pub struct Configuration {
     pub mode: Option<Mode>,
 }
 
+/// The result of one access to a shadow cache.
+#[derive(Clone, Copy)]
+pub struct Outcome {
+    /// The read bytes that were no hits.
+    pub missed_bytes: u64,
+    /// The size of the pieces that the cache lacked.
+    pub fetched_bytes: u64,
+}
+
 pub struct ShadowCache {
     pub configuration: Configuration,
     candidates: Candidates,
@@ -90,8 +99,8 @@ impl ShadowCache {
         self.low_bytes = scale_down(capacity.watermarks.low.of(capacity_bytes));
     }
 
-    /// Records an access to `pieces` of a block, or to all of it. Returns the read bytes that were no hits.
-    pub fn access(&mut self, event: &AccessEvent, pieces: Option<&Presence>, chosen_mode: Mode) -> u64 {
+    /// Records an access to `pieces` of a block, or to all of it.
+    pub fn access(&mut self, event: &AccessEvent, pieces: Option<&Presence>, chosen_mode: Mode) -> Outcome {
         self.adaptive.mode = self.configuration.mode.unwrap_or(chosen_mode);
         let mut block = self.take(event.block).unwrap_or_else(|| ShadowBlock {
             pieces: pieces.and_then(|pieces| Presence::empty(pieces.length())).map(Box::new),
@@ -120,7 +129,7 @@ impl ShadowCache {
         if self.pool.bytes.total() > self.high_bytes {
             self.evict(self.low_bytes);
         }
-        missed_bytes
+        Outcome { missed_bytes, fetched_bytes: added_bytes }
     }
 
     /// Evicts until at most `max_bytes` are cached or no victim remains.

@@ -126,7 +126,7 @@ fn open_to_all(table: &mut Table) {
     // These calls reach only the caller's own operations.
     open("/goosefs.v1.TreeOperations", "ListTreeOperations StopRename");
     open(BLOCK_WORKER, "CheckBlocks");
-    open(WORKER_ADMIN, "HeldBlocks CacheReport EvictionReport StoreProgress");
+    open(WORKER_ADMIN, "HeldBlocks CacheReport EvictionReport RequestReport StoreProgress");
     table.grpc(Code::Ok, FILE_SYSTEM, "StatNamespace", message!(StatNamespacePRequest { namespace: "lake" }));
     table.unary(Code::Ok, message!(GetMountPointPRequest { path: "/lake/private" }), |_| Ok(()));
     table.unary(Code::Ok, message!(ReverseResolvePRequest { ufs_uri: "s3://bucket/private" }), |_| Ok(()));

@@ -13,8 +13,9 @@ use proto::admin::{
     CacheEstimate, CacheReportRequest, CacheReportResponse, DescribeBlocksRequest, DescribeBlocksResponse,
     DirectoryUse, EvictionReportRequest, EvictionReportResponse, ExportBlockRequest, ExportBlockResponse, HeldBlock,
     HeldBlocksRequest, HeldBlocksResponse, LinkBlocksRequest, LinkBlocksResponse, PrefetchRequest, PrefetchResponse,
-    ProveStoreRequest, ProveStoreResponse, ReloadSettingsRequest, ReloadSettingsResponse, StorageDirectory,
-    StoreProgressRequest, StoreProgressResponse, TransferRequest, TransferResponse,
+    ProveStoreRequest, ProveStoreResponse, ReloadSettingsRequest, ReloadSettingsResponse, RequestReportRequest,
+    RequestReportResponse, StorageDirectory, StoreProgressRequest, StoreProgressResponse, TransferRequest,
+    TransferResponse,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -165,6 +166,17 @@ impl WorkerAdmin for Admin {
             estimates: report.estimates.iter().map(|it| estimate_to_wire(it, it.hit_bytes)).collect(),
             prefetched_bytes: reads.metrics.read_prefetched_bytes.get(),
         }))
+    }
+
+    async fn request_report(
+        &self,
+        _request: Request<RequestReportRequest>,
+    ) -> Result<Response<RequestReportResponse>, Status> {
+        let report = self.service.reads.store.hit_ratio_estimates().await.map_err(|error| status_of(&error))?;
+        let policy = report.estimates.first().map(|current| current.eviction);
+        let capacities = report.estimates.iter().filter(|it| Some(it.eviction) == policy);
+        let requests = capacities.map(|it| (it.capacity_percent, it.requests)).collect();
+        Ok(Response::new(RequestReportResponse { requests }))
     }
 
     async fn prove_store(&self, request: Request<ProveStoreRequest>) -> Result<Response<ProveStoreResponse>, Status> {

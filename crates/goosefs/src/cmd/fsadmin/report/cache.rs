@@ -17,6 +17,8 @@ use types::CachePolicy;
 const MIN_POLICY_GAIN: u64 = 5;
 /// The minimum gain for recommending more capacity. It is higher because capacity costs money.
 const MIN_CAPACITY_GAIN: u64 = 10;
+/// The minimum share of the store requests, in percent, that more capacity must save if it adds few hits.
+const MIN_SAVED_REQUESTS: u64 = 25;
 /// With fewer sampled reads, the lack of a better alternative proves nothing.
 const MIN_SAMPLED_READS: u64 = HitRatioEstimates::SAMPLED_READS_MIN;
 
@@ -25,8 +27,12 @@ pub async fn run(fs: &FileSystem, json: bool) -> anyhow::Result<()> {
     let evictions = join_all(reports.iter().map(|(worker, _)| fs.eviction_report(worker))).await;
     // Earlier releases count only reads, which cannot be added to bytes.
     let counts_bytes = evictions.iter().all(Result::is_ok);
+    let requests = join_all(reports.iter().map(|(worker, _)| fs.request_report(worker))).await;
+    // A sum without the workers of earlier releases would mislead.
+    let mut requests = requests.into_iter().collect::<Result<Vec<_>, _>>().unwrap_or_default().into_iter();
     let caches = reports.into_iter().zip(evictions).map(|((worker, report), eviction)| {
-        (worker, HitStats::from_reports(&report, eviction.unwrap_or_default(), counts_bytes))
+        let hits = HitStats::from_reports(&report, eviction.unwrap_or_default(), counts_bytes);
+        (worker, HitStats { requests: requests.next().unwrap_or_default(), ..hits })
     });
     let caches: Vec<_> = caches.collect();
     let total = caches.iter().fold(HitStats::default(), |total, (_, hits)| total.merge(hits));
@@ -70,6 +76,8 @@ struct HitStats {
     /// Whether any of the caches evicts long before it is full.
     has_watermarks: bool,
     alternatives: BTreeMap<Alternative, u64>,
+    /// The estimated requests to the under stores, by percent of the current capacity.
+    requests: BTreeMap<u32, u64>,
     /// The policy of a single worker.
     policy: String,
     eviction: EvictionReportResponse,
@@ -91,6 +99,7 @@ impl HitStats {
             baseline: current.hits,
             has_watermarks: !report.fills_up,
             alternatives: estimates.iter().map(|estimate| (alternative(estimate), estimate.hits)).collect(),
+            requests: BTreeMap::new(),
             policy: current.policy,
             eviction,
         }
@@ -108,6 +117,9 @@ impl HitStats {
         self.has_watermarks |= other.has_watermarks;
         for (alternative, hits) in &other.alternatives {
             *self.alternatives.entry(alternative.clone()).or_default() += hits;
+        }
+        for (percent, requests) in &other.requests {
+            *self.requests.entry(*percent).or_default() += requests;
         }
         self
     }
@@ -167,13 +179,26 @@ impl HitStats {
             let watermarks = if is_limited_by_watermarks { watermarks } else { "" };
             return Some(format!("{comparison}: set goosefs.worker.block.annotator.class to it{watermarks}"));
         }
-        self.alternatives.iter().find_map(|(alternative, hits)| match alternative {
+        let more_hits = self.alternatives.iter().find_map(|(alternative, hits)| match alternative {
             Alternative::Capacity(percent) if *percent > 100 && is_clear_gain(*hits, MIN_CAPACITY_GAIN) => {
-                let comparison = comparison(&format!("with {} times the capacity", percent / 100), *hits);
-                Some(format!("{comparison}: raise goosefs.worker.tieredstore.level0.dirs.quota"))
+                Some(comparison(&format!("with {} times the capacity", percent / 100), *hits))
             }
             Alternative::Capacity(_) | Alternative::Policy(_) => None,
-        })
+        });
+        let gain = more_hits.or_else(|| self.saved_requests())?;
+        Some(format!("{gain}: raise goosefs.worker.tieredstore.level0.dirs.quota"))
+    }
+
+    /// Describes the smallest capacity that would clearly save store requests.
+    fn saved_requests(&self) -> Option<String> {
+        let current = *self.requests.get(&100).filter(|_| HitRatioEstimates::is_reliable(self.sampled, self.reads))?;
+        // The second term ignores a large share of the few requests of a cache that works well.
+        let saved_min = (current * MIN_SAVED_REQUESTS).max(self.reads * MIN_CAPACITY_GAIN).div_ceil(100).max(1);
+        let (percent, requests) = self.requests.range(101..).find(|(_, requests)| **requests + saved_min <= current)?;
+        let factor = percent / 100;
+        Some(format!(
+            "with {factor} times the capacity the stores would have got {requests} requests instead of {current}"
+        ))
     }
 }
 
@@ -183,6 +208,11 @@ fn format_text(total: &HitStats, caches: &[(WorkerStatus, HitStats)]) -> String 
     field("Reads", total.reads.to_string());
     field("Hit Ratio", total.percent(total.hits));
     field("Read After Prefetch Or Load", output::size(total.eviction.prefetched_bytes));
+    if !total.requests.is_empty() {
+        let estimates: Vec<_> =
+            total.requests.iter().map(|(percent, count)| format!("{count} at {percent}%")).collect();
+        field("Estimated Store Requests", format!("{} of the capacity", estimates.join(", ")));
+    }
     let advice = total.advice();
     field("Advice", advice.clone().unwrap_or_else(|| total.no_advice()));
     for (worker, hits) in caches {
@@ -230,6 +260,7 @@ fn to_json(total: &HitStats, caches: &[(WorkerStatus, HitStats)]) -> Value {
             "sampledReads": hits.sampled,
             "hitsByPolicy": policies,
             "hitsByCapacityPercent": capacities,
+            "storeRequestsByCapacityPercent": hits.requests,
             "advice": hits.advice(),
         })
     };
