@@ -102,7 +102,8 @@ pub(crate) struct Vfs {
     guard: Guard,
     tree_counter: TreeCounter,
     lost_writes: Mutex<LostWritesRecord>,
-    /// The paths of removals in progress, the sources of renames, and the targets of directory renames.
+    /// The paths of removals in progress, the sources of renames, and the targets of those that move a directory or
+    /// have lost their caller.
     moving: watch::Sender<Vec<GfsPath>>,
 }
 

@@ -45,7 +45,7 @@ pub fn entry_with(numbers: InodeNumbers, info: FileInfo, status: &Status) -> Ent
         info: Some(info),
         inode: numbers.own,
         parent: Some(numbers.parent),
-        changed_unix_ms: extension.changed.unwrap_or(inode.modified).0,
+        changed_unix_ms: inode.change_time().0,
         etag: extension.etag.clone(),
         headers: extension.headers.clone().map(|headers| Headers { values: headers.into_iter().collect() }),
         implicit: extension.implicit,

@@ -142,12 +142,15 @@ impl Vfs {
             && !known.acl.has(AclScope::Access)
             && !(self.is_own_user(caller.uid) && right == Right::READ.and(Right::WRITE));
         let access = Some(right).filter(|_| !is_checked);
+        let lookup = Lookup { access, ..Lookup::default() };
         let path = self.settled_path(node).await;
         let entry = if right == Right::READ {
             self.recent_entry_at(caller, &path, access, holds).await
-        } else {
+        } else if let Some(session) = self.session.id().filter(|_| holds) {
             // A writer's commit needs the old generation, so the master must hold it from the start.
-            self.entry_at(caller, &path, Lookup { access, ..Lookup::default() }, holds).await
+            self.client(caller).files().session(session).hold_entry_for_writing(&path, lookup).await
+        } else {
+            self.entry_at(caller, &path, lookup, false).await
         };
         entry.map(Arc::new).map_err(inode_errno)
     }

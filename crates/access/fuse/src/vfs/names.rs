@@ -159,7 +159,7 @@ impl Vfs {
         }
         // A dying caller gets its reply at once. An `open` after that must wait for the outcome, because the writes to
         // an unlinked file are dropped. If the caller has died already, such an `open` may have happened.
-        self.moving.send_modify(|moving| moving.push(path.clone()));
+        let unsettled = self.unsettle(&path);
         // A delete that went on without its caller could remove an object that is written after `rm` has ended.
         let caller_died = self.interrupts.until_abandoned(caller);
         let removed = match self.interrupts.is_abandoned(caller) {
@@ -173,9 +173,15 @@ impl Vfs {
             && files.entry(&path).await.is_ok_and(|current| current.inode == entry.inode);
         if removed.is_ok() && !was_done {
             let nodes = open.iter().map(|handle| handle.node.clone()).chain(self.nodes.newest(entry.inode));
-            nodes.for_each(|node| self.mark_unlinked(&node));
+            for node in nodes {
+                // The kernel may have looked the name up again after its caller died, and then keeps it.
+                match self.interrupts.is_abandoned(caller) {
+                    true => self.mark_removed(&node),
+                    false => self.mark_unlinked(&node),
+                }
+            }
         }
-        self.moving.send_modify(|moving| moving.retain(|other| *other != path));
+        drop(unsettled);
         if was_done {
             self.find_removed_files(&path).await;
         }

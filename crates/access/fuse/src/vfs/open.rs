@@ -109,6 +109,10 @@ impl Vfs {
             return Err(Errno::ETXTBSY);
         }
         let mut content = node.content.write().await;
+        // The caller has died, and its user may have written the file since.
+        if truncates && self.interrupts.is_abandoned(caller) {
+            return Err(Errno::EINTR);
+        }
         // Lock files are opened with O_TRUNC all the time. Committing an empty file again would change only its time.
         let stays_empty = truncates && node.state.lock().length() == 0 && node.dirty().is_none();
         if stays_empty {

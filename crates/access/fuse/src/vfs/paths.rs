@@ -15,7 +15,29 @@ use std::sync::Arc;
 use std::time::Instant;
 use types::{GfsPath, Name};
 
+/// Makes requests wait for the outcome of a rename or removal at a path, until it is dropped.
+pub(super) struct Unsettled<'a> {
+    vfs: &'a Vfs,
+    path: &'a GfsPath,
+}
+
+impl Drop for Unsettled<'_> {
+    fn drop(&mut self) {
+        self.vfs.moving.send_modify(|moving| {
+            // Another request may have marked the same path.
+            if let Some(position) = moving.iter().position(|path| path == self.path) {
+                moving.swap_remove(position);
+            }
+        });
+    }
+}
+
 impl Vfs {
+    pub(super) fn unsettle<'a>(&'a self, path: &'a GfsPath) -> Unsettled<'a> {
+        self.moving.send_modify(|moving| moving.push(path.clone()));
+        Unsettled { vfs: self, path }
+    }
+
     /// Returns the last known path of a node, once no local rename or removal affects it.
     pub(super) async fn settled_path(&self, node: &Node) -> GfsPath {
         let is_settled = |moving: &Vec<GfsPath>| !moving.iter().any(|source| node.path().is_within(source));
@@ -70,17 +92,20 @@ impl Vfs {
         if current == known || !is_known { Ok(current) } else { Err(Errno::ESTALE) }
     }
 
-    /// Returns the path of a name that is about to change.
+    /// Returns the path of a name that is about to change, once no local rename or removal affects it.
     pub(super) async fn child_path(&self, caller: Caller, parent: &Node, name: &OsStr) -> Result<GfsPath> {
-        join(&self.directory_path(caller, parent).await?, name)
+        let path = join(&self.directory_path(caller, parent).await?, name)?;
+        // The kernel no longer locks the directory for a request whose caller has died.
+        drop(self.moving.subscribe().wait_for(|moving| !moving.contains(&path)).await);
+        Ok(path)
     }
 
-    /// Like [`Vfs::child_path`], but follows a parent that has moved.
+    /// Returns the path of a name to look up, and follows a parent that has moved.
     pub(super) async fn located_child_path(&self, caller: Caller, parent: &Node, name: &OsStr) -> Result<GfsPath> {
         join(&self.locate(&self.client(caller), parent).await?, name)
     }
 
-    /// Like [`Vfs::child_path`], but trusts the parent's path for the entry timeout.
+    /// Returns the path of a name to look up, and trusts the parent's path for the entry timeout.
     pub(super) async fn cached_child_path(&self, caller: Caller, parent: &Node, name: &OsStr) -> Result<GfsPath> {
         let timeout = self.config.options.entry_timeout(&parent.entry());
         let is_recent = {
@@ -90,7 +115,7 @@ impl Vfs {
         if is_recent {
             join(&self.settled_path(parent).await, name)
         } else {
-            self.child_path(caller, parent, name).await
+            join(&self.directory_path(caller, parent).await?, name)
         }
     }
 }

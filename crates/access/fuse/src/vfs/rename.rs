@@ -64,20 +64,39 @@ impl Vfs {
             locks.push(content);
         }
 
+        let mut unsettled = vec![self.unsettle(&from)];
         // The nodes below a directory move in batches, so their new paths are also unsettled until the end.
-        let unsettled = if source.status.folder { vec![from.clone(), to.clone()] } else { vec![from.clone()] };
-        self.moving.send_modify(|moving| moving.extend_from_slice(&unsettled));
-        // A person who has killed `mv` takes the rename for failed, and may remove its target.
-        let caller_died = self.interrupts.until_abandoned(caller);
-        let renamed = files.rename_unless(&from, &to, existing, caller_died).await.map_err(errno);
+        if source.status.folder {
+            unsettled.push(self.unsettle(&to));
+        }
+        // A person who has killed `mv` takes the rename for failed, and may remove or write its target. A running copy
+        // still replaces that.
+        let caller_died = Box::pin(async {
+            self.interrupts.until_abandoned(caller).await;
+            unsettled.push(self.unsettle(&to));
+        });
+        let renamed = if self.interrupts.is_abandoned(caller) {
+            drop(caller_died);
+            Err(Errno::EINTR)
+        } else {
+            files.rename_with_type(&from, &to, existing, gained_type(&source, &to), caller_died).await.map_err(errno)
+        };
         // If the previous daemon has made the change, `source` is a newer file of that name.
         let was_done = caller.is_resent && files.entry(&to).await.is_ok_and(|entry| entry.inode != source.inode);
         if renamed.is_ok() && !was_done {
-            replaced.into_iter().for_each(|node| self.mark_unlinked(node));
             self.guard.record_rename(&from, &to);
+        }
+        // A store's refusal of the last step fails a rename that has taken effect.
+        if matches!(renamed, Err(Errno::EIO | Errno::EACCES)) || self.interrupts.is_abandoned(caller) {
+            // The kernel keeps both names. A node that moved to its new path would lead an `open` of the old name
+            // there, so the nodes learn of this rename as they do of another client's.
+            let names = [(old_parent.id, &from), (new_parent.id, &to)];
+            drop(self.kernel.expire_names(names.map(|(parent, path)| (parent, path.file_name().to_owned())).to_vec()));
+        } else if renamed.is_ok() && !was_done {
+            replaced.into_iter().for_each(|node| self.mark_unlinked(node));
             self.record_move(caller, &source, new_parent.id, &to).await;
         }
-        self.moving.send_modify(|moving| moving.retain(|path| !unsettled.contains(path)));
+        drop(unsettled);
         if renamed.is_ok() && was_done {
             self.find_removed_files(&to).await;
         }
@@ -116,4 +135,11 @@ impl Vfs {
             node.update(&Arc::new(entry), requested);
         }
     }
+}
+
+/// Returns the content type for a file that got none, because it was written under a temporary name.
+fn gained_type(source: &Entry, to: &GfsPath) -> Option<&'static str> {
+    let guess = |path: &GfsPath| mime_guess::from_path(path.file_name()).first_raw();
+    let is_untyped = source.headers.as_ref().is_some_and(|it| it.is_empty()) && guess(&source.status.path).is_none();
+    guess(to).filter(|_| is_untyped)
 }

@@ -46,11 +46,12 @@ pub fn notices(changes: &[UnfinishedChange], store: &Store) -> String {
     notices
 }
 
-/// Waits until the uncommitted renames have stopped. Their targets look absent until then, and would appear under the
-/// hands of a user who is tidying up.
+/// Waits until the deletes and the uncommitted renames have stopped. Until then, deleted files are listed, and targets
+/// look absent. Those would appear under the hands of a user who is tidying up.
 pub async fn wait_for_stops(master: &Master) -> anyhow::Result<()> {
-    let is_stopping =
-        |change: &UnfinishedChange| matches!(change, UnfinishedChange::Rename { is_committed: false, .. });
+    let is_stopping = |change: &UnfinishedChange| {
+        matches!(change, UnfinishedChange::Rename { is_committed: false, .. } | UnfinishedChange::Delete { .. })
+    };
     let all_stopped = async {
         while master.unfinished_changes().await?.iter().any(is_stopping) {
             tokio::time::sleep(POLL_INTERVAL).await;
