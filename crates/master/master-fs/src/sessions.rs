@@ -50,8 +50,7 @@ impl FileSystem {
     /// which case it may have been discarded before the hold.
     pub async fn hold(&self, id: SessionId, container: ContainerId) -> Result<bool, Error> {
         self.shared().sessions.lock().hold(id, container);
-        let status = self.handle.read(|read| meta::by_container(read, container)).await?;
-        Ok(status.is_some_and(|status| status.spot.inode.extension().retired.is_none()))
+        self.handle.read(|read| meta::is_unretired(read, container)).await
     }
 
     /// Fails unless the session is open.

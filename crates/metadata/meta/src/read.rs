@@ -1,7 +1,8 @@
 //! Read-only namespace queries over one consistent view.
 
 use crate::key::{
-    StateKey, container_key, edge_range, incomplete_key, inode_key, parse_edge_key, parse_incomplete_key, parse_u64,
+    ROOT, StateKey, container_key, edge_key, edge_range, incomplete_key, inode_key, parse_edge_key,
+    parse_incomplete_key, parse_u64,
 };
 use crate::permission::Caller;
 use crate::record::{
@@ -12,8 +13,8 @@ use crate::step::container_owner;
 use crate::store::{Family, Read, StoreError};
 use crate::txn::{fetch, for_each};
 use crate::walk::{
-    INNER_WRITE_TYPE, OpError, Resolved, ResolvedInode, find_mount, locate, mount_of, own_write_type, split_rejection,
-    walk,
+    INNER_WRITE_TYPE, OpError, Resolved, ResolvedInode, find_mount, inode_at, locate, mount_of, own_write_type,
+    split_rejection, walk,
 };
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -203,6 +204,15 @@ pub fn by_container(read: &dyn Read, container: ContainerId) -> Result<Option<St
         Some(inode) => by_inode(read, inode),
         None => Ok(None),
     }
+}
+
+/// Returns whether a container belongs to an inode that has not been retired. A file below a detached directory
+/// counts, because garbage collection has yet to retire it. Cost: three lookups, at any depth.
+pub fn is_unretired(read: &dyn Read, container: ContainerId) -> Result<bool, StoreError> {
+    let Some(owner) = container_owner(read, container)? else { return Ok(false) };
+    let Some(place) = fetch::<Parent>(read, Family::Inodes, inode_key(owner))? else { return Ok(owner == ROOT) };
+    let inode = inode_at(read, &edge_key(place.parent, &place.name))?;
+    Ok(inode.is_some_and(|inode| inode.container == container && inode.extension().retired.is_none()))
 }
 
 /// Returns whether a container belongs to an uncommitted generation.

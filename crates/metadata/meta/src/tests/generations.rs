@@ -110,6 +110,20 @@ fn is_remembered(world: &World, draft: ContainerId) -> bool {
 }
 
 #[test]
+fn only_current_generations_are_unretired() {
+    let mut world = with_appends("/f!");
+    let base = world.container("/f");
+    assert!(is_unretired(&world.store, base).unwrap());
+    let length = world.file("/f").length + 1;
+    let (container, _) = seal_append(&mut world, length);
+    world.run(Op::CloseStream(CloseStream { container, fingerprint: etag("longer"), length })).outcome.unwrap();
+    assert_eq!(run(&mut world, NativeOp::Commit(container, Completion::default())), "ok");
+    assert!(by_container(&world.store, base).unwrap().is_some(), "the base is kept for its readers");
+    let containers = [base, container, world.container("/"), ContainerId(container.0 + 1_000)];
+    assert_eq!(containers.map(|it| is_unretired(&world.store, it).unwrap()), [false, true, true, false]);
+}
+
+#[test]
 fn a_retired_base_leads_to_the_last_generation_of_its_chain() {
     let mut world = with_appends("/f!");
     let (base, File { length, block_bytes, .. }) = (world.container("/f"), world.file("/f"));
