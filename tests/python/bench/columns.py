@@ -52,8 +52,21 @@ def gateway(cluster: Cluster) -> Any:
     return s3_filesystem(Endpoint.create_key(cluster.cli, local_port(cluster), getpass.getuser()))
 
 
+@dataclasses.dataclass(frozen=True)
+class Table:
+    files: dict[str, bytes]
+    # The columns that a read must find.
+    expected: Any
+
+
 def store_table(run: Run, workload: Workload) -> Any:
     """Writes the files, and returns the columns that a read must find."""
+    table = make_table(run, workload)
+    run.bucket.put_many(table.files)
+    return table.expected
+
+
+def make_table(run: Run, workload: Workload) -> Table:
     rng = random.Random(0)
     rows = 2 * workload.group_rows
     buffers = [pyarrow.py_buffer(rng.randbytes(8 * rows)) for _ in range(10)]
@@ -62,8 +75,8 @@ def store_table(run: Run, workload: Workload) -> Any:
     stored = io.BytesIO()
     pyarrow.parquet.write_table(table, stored, workload.group_rows, use_dictionary=False, compression="none")
     keys = [f"table/{number:03}.parquet" for number in range(run.scaled(workload.files))]
-    run.bucket.put_many(dict.fromkeys(keys, stored.getvalue()))
-    return pyarrow.concat_tables([table.select(workload.columns)] * len(keys))
+    expected = pyarrow.concat_tables([table.select(workload.columns)] * len(keys))
+    return Table(dict.fromkeys(keys, stored.getvalue()), expected)
 
 
 def time_scan(filesystem: Any, root: str, expected: Any) -> float:

@@ -33,6 +33,10 @@ class Detached:
         self._watchdog.daemon = True
         self._watchdog.start()
 
+    def keep_alive(self) -> None:
+        """Lets the mount outlive the limit for a test."""
+        self._watchdog.cancel()
+
     def __truediv__(self, name: str) -> Path:
         return self.path / name
 
@@ -63,10 +67,10 @@ class Detached:
 class Account:
     """Runs commands in `home`. `close` ends the mounts that it has made or adopted."""
 
-    def __init__(self, home: Path, endpoint: str) -> None:
+    def __init__(self, home: Path, endpoint: str, binary: str | None = None) -> None:
         self.home = home
         (home / "bin").mkdir(parents=True)
-        (home / "bin/goosefs").symlink_to(os.path.abspath(os.environ["GOOSEFS_BIN"]))
+        (home / "bin/goosefs").symlink_to(os.path.abspath(binary or os.environ["GOOSEFS_BIN"]))
         self.environment = clean_environment() | {
             "HOME": str(home),
             "PATH": f"{home}/bin:{os.environ['PATH']}",

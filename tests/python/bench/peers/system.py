@@ -51,10 +51,14 @@ class Work(enum.Enum):
     CACHE_WRITE = enum.auto()
     DIRECTORY_RENAME = enum.auto()
     QUERY = enum.auto()
+    # Only the quick comparison has these. The remote ones wait for the store, which is therefore their floor.
+    STORE_MOUNT_READ = enum.auto()
+    REMOTE_FUSE = enum.auto()
+    REMOTE_S3 = enum.auto()
 
     @property
     def uses_mount(self) -> bool:
-        return self in (Work.FUSE_LOOKUP, Work.FUSE_READ)
+        return self in (Work.FUSE_LOOKUP, Work.FUSE_READ, Work.STORE_MOUNT_READ, Work.REMOTE_FUSE)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -68,6 +72,9 @@ class Client:
     root: str = ""
     # The directory that `driver` works in, if it uses a mount.
     mount: Path | None = None
+    # Where other S3 clients find the files that `driver` works on, if it uses that protocol.
+    endpoint: Endpoint | None = None
+    bucket: str = ""
     # Surrounds every batch of calls.
     context: Callable[[], contextlib.AbstractContextManager[object]] = contextlib.nullcontext
 
@@ -190,6 +197,9 @@ class System(abc.ABC):
 
     def s3_driver(self, bucket: str, endpoint: Endpoint, base_path: str = "") -> Driver:
         return self.driver(f"s3://{bucket}", f"--endpoint={endpoint.url}{base_path}", environment=endpoint.variables())
+
+    def s3_client(self, bucket: str, endpoint: Endpoint, servers: list[int]) -> Client:
+        return Client(self, self.s3_driver(bucket, endpoint), servers, endpoint=endpoint, bucket=bucket)
 
     def mount_client(self, path: Path, servers: list[int]) -> Client:
         return Client(self, self.driver(path), servers, mount=path)

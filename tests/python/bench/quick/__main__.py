@@ -11,7 +11,7 @@ from bench.peers.systems.goosefs import GooseFs
 from bench.quick import profile
 from bench.quick.figures import figures
 from bench.quick.rows import ROWS
-from bench.quick.systems import Baseline, Floor
+from bench.quick.systems import Baseline, Floor, Store
 from fuse.mount import why_unavailable
 
 
@@ -40,8 +40,9 @@ def record(run: Run, name: str) -> Iterator[Figure]:
 def main() -> None:
     options = harness.parse_options(ROWS)
     names = options.row or [name for name, row in ROWS.items() if row.is_default]
-    # The order is reversed in every other round. With the floor in the middle, both builds get the same turns.
-    comparison = Comparison([GooseFs, Floor, Baseline] if os.environ.get(BASELINE_VARIABLE) else [GooseFs, Floor])
+    # The order is reversed in every other round. With the floors in the middle, both builds get the same turns.
+    baseline = [Baseline] if os.environ.get(BASELINE_VARIABLE) else []
+    comparison = Comparison([GooseFs, Floor, Store, *baseline])
 
     def measure(run: Run, name: str) -> Iterator[Figure]:
         if ROWS[name].measured.work.uses_mount and (cause := why_unavailable()):

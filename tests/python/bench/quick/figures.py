@@ -20,7 +20,8 @@ def figures(row: str, result: Result, call_bytes: int | None) -> Iterator[Figure
             f"{duration(median * (1 << 30) / call_bytes)} per GiB" if call_bytes else f"{duration(median)} per call"
         ]
         for name, entry in reversed(result.entries.items()):
-            if name != OURS:
+            # The store has no servers that are measured.
+            if name != OURS and all(entry.rounds_per_call(field)):
                 ratios = [our / their for our, their in zip(ours, entry.rounds_per_call(field), strict=True)]
                 parts.append(f"{spread(ratios, '{:.2f}×')} {name}")
         yield Figure(f"{row}: {quantity}", "; ".join(parts))

@@ -1,4 +1,4 @@
-"""The two systems beside this build: an earlier build, and the floor."""
+"""The systems beside this build: an earlier build, and the floors for cached and for uncached data."""
 
 import functools
 import sys
@@ -10,6 +10,7 @@ from bench.peers.system import Client, System, Work
 from bench.peers.systems.goosefs import GooseFs
 from conftest import free_ports
 from s3.gateway import Endpoint
+from spark.connectors import connector_settings
 from stores.s3 import ACCESS_KEY, SECRET_KEY
 
 FLOOR_BUCKET = "data"
@@ -34,7 +35,7 @@ class Floor(System):
     """The servers of `crates/tools/bench/src/floor`. Their origin is a local directory."""
 
     name = "the floor"
-    caveats = dict.fromkeys([Work.TCP_READ, Work.S3_READ, Work.FUSE_LOOKUP, Work.FUSE_READ], "")
+    caveats = dict.fromkeys([Work.TCP_READ, Work.S3_READ, Work.FUSE_LOOKUP, Work.FUSE_READ, Work.STORE_MOUNT_READ], "")
 
     @classmethod
     def install(cls) -> None:
@@ -55,15 +56,41 @@ class Floor(System):
     def hadoop(self) -> tuple[str, dict[str, str]]:
         return self.files.as_uri(), {}
 
+    def put(self, path: str, data: bytes) -> None:
+        file = self.files / path.removeprefix("/")
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_bytes(data)
+
     @functools.cached_property
     def origin(self) -> Client:
         return Client(self, self.driver(self.files), [])
 
     @functools.cached_property
     def _http(self) -> Client:
-        return Client(self, self.s3_driver(FLOOR_BUCKET, self.endpoint), self.servers)
+        return self.s3_client(FLOOR_BUCKET, self.endpoint, self.servers)
 
     @functools.cached_property
     def _fuse(self) -> Client:
         path = self.run.directory / "mount"
         return self.mount_client(path, [daemon.mount(self.run, [self._tool, "memory-mount", self.files, path], path)])
+
+
+class Store(System):
+    """The remote store without a cache. Its own CPU time is not counted."""
+
+    name = "the store"
+    caveats = dict.fromkeys([Work.REMOTE_FUSE, Work.REMOTE_S3], "")
+
+    @classmethod
+    def install(cls) -> None:
+        daemon.program("GOOSEFS_TEST_MINIO")
+
+    def start(self) -> None:
+        endpoint = Endpoint(self.run.remote.port, ACCESS_KEY, SECRET_KEY)
+        self._client = self.s3_client(self.run.bucket.name, endpoint, [])
+
+    def client(self, work: Work) -> Client:
+        return self._client
+
+    def hadoop(self) -> tuple[str, dict[str, str]]:
+        return f"s3a://{self.run.bucket.name}", connector_settings("s3a", self.run.remote.port)

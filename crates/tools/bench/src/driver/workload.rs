@@ -5,6 +5,7 @@
 use super::{Pattern, Target};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::ValueEnum;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -28,6 +29,9 @@ enum Operation {
     Read,
     /// Reads `SIZE` bytes of `PATH/0`, which each task opens once.
     Random,
+    /// Like `Random`, but repeats one unaligned range in each stripe of four times `SIZE` bytes. The ranges have from
+    /// a quarter of `SIZE` to all of it, like the columns that a query reads.
+    Columns,
     /// Renames `PATH` to `PATH.moved`.
     Move,
 }
@@ -110,17 +114,31 @@ impl Workload {
             Operation::Delete => client.delete(&file).await,
             Operation::Read => expect(self.bytes, client.read(&file, &content).await?, "bytes"),
             Operation::Move => client.rename(path, &format!("{path}.moved")).await,
-            Operation::Random => {
-                ensure!((1..=self.bytes).contains(&self.size), "SIZE must be between 1 and BYTES");
+            Operation::Random | Operation::Columns => {
+                let range = self.range(call)?;
                 let file = match open {
                     Some(file) => file,
                     None => open.insert(client.open(&format!("{path}/0")).await?),
                 };
-                let (offset, content) =
-                    (call * SCATTER % (self.bytes / self.size) * self.size, pattern.content(0, self.bytes));
-                expect(self.size, client.read_at(file, offset, self.size, &content).await?, "bytes")
+                let length = range.end - range.start;
+                let content = pattern.content(0, self.bytes);
+                expect(length, client.read_at(file, range.start, length, &content).await?, "bytes")
             }
         }
+    }
+
+    fn range(&self, call: u64) -> Result<Range<u64>> {
+        let is_columns = matches!(self.operation, Operation::Columns);
+        let stripe_bytes = if is_columns { 4 * self.size } else { self.size };
+        ensure!((1..=self.bytes).contains(&stripe_bytes), "SIZE must be at least 1, and a stripe must fit into BYTES");
+        let stripe = call * SCATTER % (self.bytes / stripe_bytes);
+        let start = stripe * stripe_bytes;
+        if !is_columns {
+            return Ok(start..start + self.size);
+        }
+        let scattered = (stripe + 1) * SCATTER;
+        let start = start + self.size + scattered % self.size;
+        Ok(start..start + self.size - scattered % (self.size * 3).div_ceil(4))
     }
 }
 
@@ -148,6 +166,7 @@ mod tests {
             "stat /d 3 1500000 6 2 0",
             "read /d 3 1500000 3 2 0",
             "random /d 1 1500000 20 2 4096",
+            "columns /d 1 1500000 20 2 40000",
             "rename /d 3 0 3 2 0",
             "delete /d.moved 3 0 1 1 0",
             "move /d.moved 1 0 1 1 0",

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from bench import daemon
 from bench.peers.system import Client, System, Work
+from fuse.account import Account
 from fuse.mount import Mount
 from s3.gateway import Endpoint, proxy_process
 from spark.connectors import MASTERS, accelerated
@@ -46,9 +47,11 @@ class GooseFs(System):
                 return self._cache_only
             case Work.TCP_READ:
                 return self._tcp
-            case Work.FUSE_LOOKUP | Work.FUSE_READ:
+            case Work.FUSE_LOOKUP | Work.FUSE_READ | Work.REMOTE_FUSE:
                 return self._fuse
-            case Work.S3_READ:
+            case Work.STORE_MOUNT_READ:
+                return self._store_mount
+            case Work.S3_READ | Work.REMOTE_S3:
                 return self._s3
             case _:
                 return self._local
@@ -82,10 +85,18 @@ class GooseFs(System):
         return self.mount_client(mount.path, [*self.servers, mount.pid])
 
     @functools.cached_property
+    def _store_mount(self) -> Client:
+        account = Account(self.run.directory / "home", self.run.remote.endpoint, daemon.program(self.binary_variable))
+        self.run.cleanup.callback(account.close)
+        mount = account.mount(f"s3://{self.run.bucket.name}")
+        mount.keep_alive()
+        return self.mount_client(mount.path, mount.pids)
+
+    @functools.cached_property
     def _s3(self) -> Client:
         process, port = self.run.cleanup.enter_context(proxy_process(self._cluster, self._cluster.address))
         endpoint = Endpoint.create_key(self._cluster.cli, port, getpass.getuser())
-        return Client(self, self.s3_driver("data", endpoint), [*self.servers, process.pid])
+        return self.s3_client("data", endpoint, [*self.servers, process.pid])
 
     def _native(self, write_type: str, root: str) -> Client:
         driver = self.driver(f"gfs://{self._cluster.address}", f"--write-type={write_type}", tool=self.native_tool())
