@@ -404,7 +404,10 @@ def test_an_ordinary_user_shares_a_host_without_a_cluster():
         as_nobody goosefs doctor "$M"
         chmod 755 /run/second
         as_nobody grep mine /run/second/d/f
-        refuses TLS as_nobody goosefs fs free /run/second
+        refuses 'only the account that mounted' as_nobody goosefs fs load /run/second
+        refuses 'only the account that mounted' as_nobody goosefs doctor /run/second
+        refuses 'only the account that mounted' as_nobody goosefs --mount /run/second ns ls
+        refuses 'only the account that mounted' goosefs fs rm "file://$M/d/f"
         refuses 'Permission denied' as_nobody ls /run/other/.goosefs/mounts/file-*
         mount --bind /run/second/d /run/bound
         goosefs fs du /run/bound/f | grep ' /file/d/f$'

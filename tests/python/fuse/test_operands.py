@@ -1,12 +1,14 @@
 """Every command that takes a path reaches a mounted bucket. Those that change files need `file:///PATH`."""
 
 import contextlib
+import os
+import pty
 import re
 import subprocess
 
 import pytest
 
-from fuse.account import Account
+from fuse.account import COMMAND_SECONDS, Account
 from fuse.conftest import needs_root
 from stores.proxy import Proxy
 from stores.s3 import Bucket
@@ -69,7 +71,10 @@ def mounted(tmp_path_factory, minio_server):
     bucket = Bucket(minio_server)
     home = tmp_path_factory.mktemp("operands") / "home"
     with Proxy(minio_server.port) as proxy, contextlib.closing(Account(home, proxy.endpoint)) as user:
-        user.mount(f"s3://{bucket.name}")
+        # These settings are for another cluster.
+        user.environment["GOOSEFS_WRITE_TYPE"] = "MUST_CACHE"
+        # The kernel would keep a name for longer than any test runs.
+        user.mount(f"s3://{bucket.name}", "-o", "entry_timeout=3600,attr_timeout=3600")
         yield user, bucket
 
 
@@ -105,8 +110,48 @@ def test_a_command_that_changes_files_takes_only_a_file_uri(mounted, command):
     for directory in (f"mnt/{name}", f"s3://{bucket.name}/{name}", f"file://{user.home}/bin"):
         user.refusal(*words(command, arguments, d=directory))
     assert bucket.keys(f"{name}/") == [f"{name}/f"]
-    user.cli(*words(command, arguments, d=f"file://{user.home}/mnt/{name}"))
+    source = user.home / "mnt" / name / "f"
+    source.stat()
+    done = user.run(*words(command, arguments, d=f"file://{user.home}/mnt/{name}"))
+    assert done.returncode == 0 and "warning" not in done.stderr, done.stderr
+    assert source.exists() == ("f" in expected.split())
+    if command == "fs chmod":
+        assert source.stat().st_mode & 0o777 == 0o600
     assert " ".join(key.removeprefix(f"{name}/") for key in bucket.keys(f"{name}/")).strip() == expected
+
+
+def on_terminal(user, *arguments):
+    """Returns all that a command shows on a terminal."""
+    ours, theirs = pty.openpty()
+    shown = b""
+    with subprocess.Popen(
+        ["goosefs", *arguments], env=user.environment, cwd=user.home, stdout=theirs, stderr=theirs
+    ) as command:
+        os.close(theirs)
+        # The read fails once the command has closed the terminal.
+        with open(ours, "rb", buffering=0) as terminal, contextlib.suppress(OSError):
+            while chunk := terminal.read(1 << 16):
+                shown += chunk
+        command.wait(COMMAND_SECONDS)
+    return shown.decode()
+
+
+def test_a_name_with_a_line_break_takes_one_line_in_every_command(mounted, tmp_path):
+    user, bucket = mounted
+    root = f"/{bucket.name}/lines"
+    bucket.put_many({f"lines/{number}/up\ndown/f": b"hello" for number in range(len(CHANGING) + 1)})
+    commands = [words(*row, d=f"{root}/0/up\ndown", tmp=tmp_path) for row in READING.items()]
+    # These list the names that the commands before them have recorded.
+    for setting, listing in {"pin": "pin", "startSync": "getSyncPathList"}.items():
+        commands += [["fs", setting, f"{root}/0/up\ndown"], ["fs", listing]]
+    commands += [["fs", undoing, f"{root}/0/up\ndown"] for undoing in ("unpin", "stopSync")]
+    for number, (command, (arguments, _)) in enumerate(CHANGING.items(), 1):
+        commands.append(words(command, arguments, d=f"{root}/{number}/up\ndown"))
+    commands += [["fs", "getTtl"], ["job", "ls"], ["fs", "cat", f"{root}/up\ndown"]]
+    shown = {" ".join(command): on_terminal(user, "--mount", "mnt", *command) for command in commands}
+    assert {command: text for command, text in shown.items() if "up\r\ndown" in text} == {}
+    assert sum(r"up\ndown" in text for text in shown.values()) > len(commands) / 2
+    assert "up\ndown" in user.cli("fs", "du", "mnt/lines/0")
 
 
 def test_a_change_of_a_link_spares_its_target(mounted):

@@ -258,6 +258,30 @@ def test_a_namespace_that_bypasses_the_cache(start_cluster, bucket, proxy):
     assert await_row(cluster, "/data/next", 2 * MIB)["cacheBytes"] == MIB
 
 
+def test_the_advice_for_a_namespace_whose_name_looks_like_an_option_runs_as_printed(start_local, tmp_path):
+    cluster = start_local()
+    store = tmp_path / "store"
+    store.mkdir()
+    (store / "f").write_bytes(b"x" * 20 * MIB)
+    cluster.cli("ns", "create", "--rPolicy", "NO_CACHE", "/-lake", store)
+    cluster.cli("fs", "cat", "/-lake/f")
+    found = diagnosis(cluster, "bypass")
+    follow(cluster, found)
+    assert "rPolicy=CACHE," in cluster.cli("ns", "stat", "/-lake")
+    # The other diagnoses name the namespace in the same way.
+    name = shlex.split(found["command"])[-1]
+    cluster.cli("ns", "setCacheShare", "--min", "0", "--max", "100", name)
+    cluster.cli("limit", "set", "--ns", name, "--bandwidth", "none")
+
+    cluster.cli("fs", "cp", f"file://{__file__}", "/-lake/g", "-Dgoosefs.user.file.writetype.default=MUST_CACHE")
+    refusal = cluster.run("ns", "delete", name).stderr
+    commands = re.findall("`(.*?)`", refusal)
+    assert len(commands) == 2, refusal
+    for command in commands:
+        follow(cluster, {"command": command})
+    assert "-lake" not in cluster.cli("ns", "ls")
+
+
 def test_a_directory_that_a_restriction_excludes(cluster, fs, bucket, proxy, tmp_path):
     listed = tmp_path / "paths"
     listed.write_text("/data/hot\n")

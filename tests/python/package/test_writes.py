@@ -3,7 +3,9 @@
 import gc
 import gzip
 import io
+import json
 import signal
+import subprocess
 import sys
 
 import fsspec
@@ -85,6 +87,51 @@ def test_an_unclosed_replacement_that_cannot_be_saved_changes_nothing(cluster, b
     with proxy.refuse("PutObject"), pytest.warns(DiscardedFileWarning, match="could not be saved"):
         fs.open("/data/file", "wb").write(b"refused")
     assert bucket.contents() == {"file": old, ".file.unclosed": b"saved"}
+
+
+@pytest.mark.shared_cluster
+def test_an_unclosed_replacement_may_fill_the_disk_of_the_spool_up_to_a_reserve(cluster, bucket, tmp_path):
+    on_small_disk = ["unshare", "--mount", "sh", "-ec", 'mount -t tmpfs -o size=16m tmpfs "$0"; exec "$@"', tmp_path]
+    if subprocess.run([*on_small_disk, "true"]).returncode:
+        pytest.skip("mounting a tmpfs needs root")
+
+    def replace(mebibytes, ending):
+        program = [sys.executable, "-B", "-c", "import sys, small_disk; small_disk.replace(*sys.argv[1:])"]
+        arguments = [cluster.address, tmp_path, "/data/file", str(mebibytes), ending]
+        with scenarios.launch([*on_small_disk, *program, *arguments], {}) as process:
+            return json.loads(scenarios.finish(process))
+
+    bucket.put("file", b"old")
+    assert replace(13, "unclosed")["warned_at"] == []
+    saved = {"file": b"old", ".file.unclosed": b"n" * (13 << 20)}
+    assert bucket.contents() == saved
+
+    # The fifteenth mebibyte would leave less than an eighth of the disk.
+    lost = replace(18, "unclosed")
+    assert lost["warned_at"] == [14] and lost["free_bytes"] == 2 << 20
+    assert "will be discarded unless it is closed" in lost["warnings"][0] and "reserve" in lost["warnings"][0]
+    assert "could not be saved" in lost["warnings"][1]
+    assert bucket.contents() == saved
+
+    assert len(replace(18, "closed")["warnings"]) == 1
+    assert bucket.get("file") == b"n" * (18 << 20)
+
+
+@pytest.mark.shared_cluster
+def test_a_quota_that_the_user_has_set_limits_an_unclosed_replacement(cluster, bucket, recwarn):
+    fs = GooseFileSystem(cluster.address, {"goosefs.user.file.spool.quota": "2MB"})
+    bucket.put("file", b"old")
+    data = b"n" * (3 << 20)
+    file = fs.open("/data/file", "wb")
+    with pytest.warns(DiscardedFileWarning, match="will be discarded .* raise goosefs.user.file.spool.quota"):
+        file.write(data)
+    file.discard()
+    # A new name needs no copy, and neither does a file that is certain to be closed.
+    fs.open("/data/new", "wb").write(data)
+    with fs.open("/data/file", "wb") as file:
+        file.write(data)
+    assert not [warning for warning in recwarn if warning.category is DiscardedFileWarning]
+    assert bucket.contents() == {"file": data, "new": data}
 
 
 def test_wrappers_finish_before_an_unclosed_file_is_published(fs, root, url):
