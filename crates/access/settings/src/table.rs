@@ -413,7 +413,7 @@ pub const TABLE: &[Setting] = &[
     unneeded("goosefs.user.file.write.max.node.retry", "blocks are placed by consistent hashing, skipping failed workers."),
     unneeded("goosefs.user.file.async.persist.flush.enabled", "workers always sync unpersisted blocks before acknowledging them."),
     row("goosefs.user.file.spool.dir", Path, "", Client, "Local directory in which the Hadoop and Python clients keep a copy of unpublished data, so that a stream survives the loss of its worker. If unset, the JVM's java.io.tmpdir is used, or TMPDIR in Python."),
-    row("goosefs.user.file.spool.quota", Bytes, "2GB", Client, "Total length of the data in the spool of one JVM or Python client. Beyond it, streams continue without a copy."),
+    row("goosefs.user.file.spool.quota", Bytes, "2GB", Client, "Total length of the data in the spool of one JVM or Python client. Beyond it, streams continue without a copy. A replacement that Python may find unclosed is limited by it only if it is set."),
     row("goosefs.user.file.spool.stream.limit", Bytes, "256MB", Client, "A Hadoop or Python stream gives up its copy in the spool at this many unpublished bytes. One that took over 10 s to write them keeps it until the spool is half full."),
     row("goosefs.user.file.passive.cache.enabled", Bool, "false", Client, "Keep an extra copy of each persisted block that is read from another host on the worker of the reader's host. Applies to commands, mounts, the S3 gateway and the Hadoop and Python clients."),
     unneeded("goosefs.user.file.create.ttl", NO_TTL),
