@@ -47,6 +47,9 @@ def test_a_write_after_a_move_spares_the_moved_file(user, bucket, form):
     # The long path does not fit into the request by which the mount forgets it.
     parent = "/".join(["x" * 100] * 3) if form == "long" else "d"
     bucket.put(f"{parent}/live/f", b"old")
+    new = user.home / "new"
+    new.mkdir()
+    (new / "f").write_bytes(b"new")
     directory = user.mount(f"s3://{bucket.name}", "-o", LONG_TIMEOUTS) / parent
     assert (directory / "live/f").read_bytes() == b"old"
     prefix = f"/{bucket.name}/{parent}" if form == "option" else f"file://{directory}"
@@ -54,8 +57,7 @@ def test_a_write_after_a_move_spares_the_moved_file(user, bucket, form):
     source = "l*e" if form == "pattern" else "live"
     done = user.run(*option, "fs", "mv", f"{prefix}/{source}", f"{prefix}/kept")
     assert (done.returncode, done.stderr) == (0, "")
-    (directory / "live").mkdir()
-    (directory / "live/f").write_bytes(b"new")
+    subprocess.run(["cp", "-r", f"{new}/.", f"{directory}/live/"], check=True, timeout=COMMAND_SECONDS)
     assert [bucket.get(f"{parent}/{name}/f") for name in ("kept", "live")] == [b"old", b"new"]
 
 
