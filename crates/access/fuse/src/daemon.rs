@@ -146,6 +146,7 @@ fn take_over(
     if let Some(identity) = identity {
         vfs.set_identity(identity);
     }
+    vfs.records.restore_unsaved()?;
     let record_path = crate::Mounted::at_resolved(vfs.config.mount_point.clone()).ok().and_then(|it| it.record_path());
     if let Err(error) = vfs.records.unsaved.attach(record_path.as_deref(), &mut kept, channel) {
         tracing::info!(%error, "if this mount dies, its unmount cannot report lost writes");

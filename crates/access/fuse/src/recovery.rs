@@ -53,11 +53,11 @@ impl Records {
         let last_request = log.values::<NumberRecord>(Kind::LastRequest)?.pop().map_or(0, |(_, it)| it.low).into();
         let mount_id = mount.id.unwrap_or_default().into();
         let records = Records { epoch: mount.epoch, mount_id, last_request, log, unsaved: UnsavedWrites::default() };
-        records.restore_unsaved()?;
         Ok((records, Entry::from_bytes(&mount.root).map_err(io::Error::other)?))
     }
 
-    fn restore_unsaved(&self) -> io::Result<()> {
+    /// Counts the previous daemon's unsaved writes. Must follow the restoring of nodes, which are clean at first.
+    pub fn restore_unsaved(&self) -> io::Result<()> {
         if let Some(lost) = self.value(Kind::LostWrites, 0) {
             self.unsaved.set_lost(&lost);
         }

@@ -21,9 +21,10 @@ pub unsafe fn correct_variable() {
     }
 }
 
-/// A read-only home directory may have been chosen for the state or the keys in it.
+/// A missing home directory is created. A read-only one may have been chosen for the state or the keys in it.
 fn is_usable(home: &Path) -> bool {
-    access(home, AccessFlags::W_OK).is_ok()
+    let existing = home.ancestors().find(|ancestor| ancestor.exists()).unwrap_or(home);
+    access(existing, AccessFlags::W_OK).is_ok()
         || access(&home.join(".goosefs"), AccessFlags::W_OK).is_ok()
         || access(&home.join(".aws/credentials"), AccessFlags::R_OK).is_ok()
 }
