@@ -48,10 +48,13 @@ def test_the_daemon_detaches_and_umount_waits_for_open_files(run):
         output=$(goosefs-fuse mount -o kernel_cache,max_read=131072,max_readahead=0,entry_timeout=60 'my mnt/' 2>&1)
         test -z "$output"
         echo hello >"$M/detached"
-        test "$(cut -d' ' -f6 /proc/$(field pid)/stat)" = "$(field supervisorPid)"
+        session_of() { cut -d' ' -f6 /proc/$(field $1)/stat; }
+        test "$(session_of supervisorPid)" = "$(field supervisorPid)"
         killed=$(field pid)
+        test "$(session_of pid)" = $killed
         kill -9 $killed
         grep hello "$M/detached"
+        test "$(session_of pid)" = "$(field supervisorPid)"
         goosefs fuse restart "$M"
         test "$(field pid)" != $killed
         refuses 'already mounted' goosefs fuse mount "$M"

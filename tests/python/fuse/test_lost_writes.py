@@ -95,3 +95,38 @@ def test_a_forced_unmount_counts_the_changes_of_open_files(user, uri, bucket, st
     start_process().create(str(mount / "f"), REWRITE, b"half")
     assert f"lost writes at {mount.path}: 1" in user.refusal("umount", "--force", "mnt")
     assert bucket.get("f") == b"old content"
+
+
+@pytest.mark.parametrize("restarts_daemon", [False, True])
+def test_umount_reports_the_unsaved_writes_of_a_mount_that_died(user, uri, bucket, start_process, restarts_daemon):
+    mount = user.mount(uri)
+    writer = start_process()
+    (mount / "saved").write_bytes(b"saved")
+    writer.create(str(mount / "temporary"), REWRITE, b"unwanted")
+    (mount / "temporary").unlink()
+    writer.create(str(mount / "f"), REWRITE, b"half")
+    if restarts_daemon:
+        user.cli("fuse", "restart", "mnt")
+        mount = user.adopt("mnt")
+    mount.kill()
+    eventually(mount.has_ended)
+    assert f"lost writes at {mount.path}: 1, the last to /{bucket.name}/f:" in user.refusal("umount", "mnt")
+    assert os.listdir(mount.path) == []
+    assert bucket.get("f") == b"old content"
+
+
+def test_the_next_mount_reports_a_write_that_a_dead_mount_had_lost_and_then_starts_at_zero(user, uri, proxy):
+    mount = user.mount(uri)
+    with proxy.refuse("PutObject"):
+        subprocess.run(["bash", "-c", "echo x >a"], cwd=mount.path, check=True)
+        eventually(lambda: os.getxattr(mount.path, "system.goosefs.lost_writes").startswith(b"1 "))
+    mount.kill()
+    eventually(mount.has_ended)
+    mounted = user.run("mount", uri, "mnt")
+    mount = user.adopt("mnt")
+    assert f"lost writes at {mount.path}: 1," in mounted.stderr
+
+    (mount / "saved").write_bytes(b"saved")
+    mount.kill()
+    eventually(mount.has_ended)
+    user.cli("umount", "mnt")
