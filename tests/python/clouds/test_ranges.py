@@ -1,5 +1,6 @@
 """Cold reads from COS and OSS use parallel ranges, and still verify the whole object."""
 
+import contextlib
 import errno
 import os
 import random
@@ -60,7 +61,7 @@ def test_damage_in_any_range_fails_the_read_and_is_not_cached(cluster, store, po
 
 @pytest.mark.skipif(bool(why_unavailable()), reason="needs FUSE")
 @pytest.mark.parametrize("store", [Cos], indirect=True)
-@pytest.mark.parametrize("options", ["", "direct_io"])
+@pytest.mark.parametrize("options", ["", "direct_io", "local_lock"])
 def test_damage_fails_a_mounts_descriptors_and_drops_their_pages(cluster, store, options):
     cluster.cli(*store.create_arguments("data"))
     with Mount(cluster, options=options) as mount:
@@ -78,5 +79,6 @@ def test_damage_fails_a_mounts_descriptors_and_drops_their_pages(cluster, store,
             assert path.read_bytes() == CONTENT
             assert sum(request.response_bytes for request in store.requests("GetObject")) == len(CONTENT)
             for descriptor in [reader, bystander]:
-                with fails(errno.EIO):
+                # With local locks, the kernel does not tell the daemon of a reader's `close`.
+                with contextlib.nullcontext() if options == "local_lock" else fails(errno.EIO):
                     os.close(descriptor)
