@@ -9,7 +9,7 @@ import json
 import re
 import subprocess
 import sys
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from fnmatch import fnmatch
 from pathlib import Path
 from typing import Any
@@ -30,6 +30,8 @@ COMMENTED_FILES = {
         "rocksdb/utilities/transactions/lock/range/range_tree/lib/locktree/locktree.h",
     ],
 }
+COPYRIGHT_LINE = re.compile(r"Copyright (?:\([cC]\)|©|\d{4}).*")
+COPYRIGHT_PLACEHOLDER = re.compile(r"^Copyright .*<year>.*", re.MULTILINE)
 NO_NOTICE_REQUIRED = {"0BSD", "CC0-1.0"}
 # A shorter file only refers to a licence, as a symbolic link does after it was published as a file.
 SHORTEST_LICENCE_CHARACTERS = 500
@@ -50,6 +52,8 @@ class Component:
     origin: str
     # Maps the name of each notice to its text.
     notices: dict[str, str]
+    # Only a crate without a licence text of its own has these.
+    copyrights: list[str] = field(default_factory=list)
 
 
 def output(*command: str) -> str:
@@ -80,18 +84,33 @@ def crate(package: dict[str, Any], licences: list[str], standard_texts: Path) ->
     # Some crates are published without the text of their licence.
     own_texts = [text for file, text in notices.items() if NOTICE_NAME.match(file)]
     has_licence_text = any(len(text) >= SHORTEST_LICENCE_CHARACTERS for text in own_texts)
+    copyrights = []
     if not has_licence_text and NO_NOTICE_REQUIRED.isdisjoint(licences):
         texts = [standard_texts / f"{licence}.txt" for licence in licences]
-        standard = {f"standard text of {text.stem}": read(text) for text in texts if text.exists()}
+        standard = {f"standard text of {text.stem}": standard_text(text) for text in texts if text.exists()}
         if not standard:
             sys.exit(f"{name} has no licence file, and {standard_texts} has no text for its licences {licences}")
         notices |= standard
+        copyrights = copyright_lines(package, source)
     for file in COMMENTED_FILES.get(package["name"], []):
         notices[file] = copyright_comments(source / file)
     origin = package["repository"] or f"the crate {package['name']}"
     if package["authors"]:
         origin += ", by " + ", ".join(package["authors"])
-    return Component(name, package["license"] or " AND ".join(licences), origin, notices)
+    return Component(name, package["license"] or " AND ".join(licences), origin, notices, copyrights)
+
+
+def standard_text(path: Path) -> str:
+    """Returns a licence that several crates can share, without its placeholder for one crate's copyright."""
+    return COPYRIGHT_PLACEHOLDER.sub("(Each crate's entry above has its copyright line.)", read(path))
+
+
+def copyright_lines(package: dict[str, Any], source: Path) -> list[str]:
+    """Returns the copyright lines of a crate's root module and README, or else one that names its authors."""
+    files = [*source.glob("src/lib.rs"), *source.glob("README.md")]
+    stated = {line.strip() for file in files for line in COPYRIGHT_LINE.findall(read(file))}
+    holders = ", ".join(package["authors"]) or f"the authors of {package['name']}"
+    return sorted(stated) or [f"Copyright (c) {holders}"]
 
 
 def notice_files(source: Path, unused: list[str]) -> dict[str, str]:
@@ -144,6 +163,7 @@ def render(components: list[Component]) -> str:
     users: dict[str, list[str]] = {}
     for component in components:
         parts.append(f"{component.name}\n    Licence: {component.licence}\n    From: {component.origin}")
+        parts += [f"    {line}" for line in component.copyrights]
         for file, text in component.notices.items():
             users.setdefault(text, []).append(f"{component.name}: {file}")
     for text, names in users.items():

@@ -171,6 +171,7 @@ def test_the_image_carries_the_notices_of_the_binary_and_the_system_files(tmp_pa
     check_notices(notices, "goosefs")
     for text in ["Erik Andersen", "GNU C Library", "GNU LESSER GENERAL PUBLIC LICENSE", "Mozilla Public License"]:
         assert text in notices
+    assert "Written offer of source code: BusyBox" in notices
 
 
 def check_notices(notices, crate):
