@@ -39,22 +39,22 @@ jobs:
       GIT_CONFIG_KEY_0: safe.directory
       GIT_CONFIG_VALUE_0: "*"
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           # The upgrade tests build earlier releases from the history.
           fetch-depth: 0
           persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
-      - uses: actions/cache/restore@v4
+      - uses: actions/cache/restore@v6
         id: restore
         with:
           path: /cache
           key: ${{ inputs.cache }}-${{ hashFiles('Cargo.lock', 'x', 'tools/*', 'tests/python/requirements.txt') }}
           restore-keys: ${{ inputs.cache }}-
       - run: ./x ${{ inputs.arguments }}
-      - uses: actions/cache/save@v4
+      - uses: actions/cache/save@v6
         if: inputs.save-cache && steps.restore.outputs.cache-hit != 'true'
         with:
           path: /cache
