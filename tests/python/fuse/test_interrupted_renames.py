@@ -1,4 +1,4 @@
-"""A person interrupts `mv` on a store's mount, and then tidies up. The bucket must lose nothing."""
+"""A person interrupts a change on a store's mount, and then tidies up or writes. The bucket must lose nothing."""
 
 import contextlib
 import os
@@ -6,6 +6,7 @@ import re
 import shlex
 import signal
 import subprocess
+import sys
 
 import pytest
 
@@ -53,6 +54,14 @@ def crash_in_rename(mount, rule, bucket, copied):
         mount.kill()
     eventually(mount.has_ended)
     rule.discard()
+
+
+def start_writing(mount, key, redirection=">"):
+    """Returns a shell that writes `key`. It either waits for an interrupted call by now, or has already finished."""
+    writer = subprocess.Popen(["sh", "-c", f"echo new {redirection} {key}"], cwd=mount.path)
+    with contextlib.suppress(subprocess.TimeoutExpired):
+        writer.wait(1)
+    return writer
 
 
 def test_ctrl_c_stops_a_rename_and_removes_its_copies(user, uri, bucket, proxy):
@@ -155,13 +164,98 @@ def test_a_write_after_ctrl_c_in_rm_is_stored(user, uri, bucket, proxy, redirect
         with subprocess.Popen(["env", "--default-signal=INT", "rm", mount / key]) as rm:
             delete.wait()
             rm.send_signal(signal.SIGINT)
-        writer = subprocess.Popen(["sh", "-c", f"echo new {redirection} {key}"], cwd=mount.path)
-        # The writer either waits for the delete, or has written to the file that is about to vanish.
-        with contextlib.suppress(subprocess.TimeoutExpired):
-            writer.wait(2)
+        writer = start_writing(mount, key, redirection)
     assert writer.wait() == 0
     user.cli("umount", "mnt")
     assert bucket.contents(key) == {key: b"new\n"}
+
+
+@pytest.mark.parametrize("held", ["CopyObject", DELETES], ids=["copy", "delete"])
+def test_writes_after_ctrl_c_in_a_replacing_mv_are_stored(user, bucket, proxy, held):
+    bucket.put_many({"a": b"source", "b": b"target"})
+    mount = user.mount(f"s3://{bucket.name}")
+    with open(mount / "b", "rb"), proxy.hold(held, times=1) as request:
+        with subprocess.Popen([*MV, mount / "a", mount / "b"]) as mv:
+            request.wait()
+            mv.send_signal(signal.SIGINT)
+        writers = [start_writing(mount, key) for key in "ab"]
+        request.release()
+        assert [writer.wait() for writer in writers] == [0, 0]
+    assert bucket.contents() == {"a": b"new\n", "b": b"new\n"}
+
+
+def test_a_rename_can_be_repeated_at_once_after_ctrl_c(user, bucket, proxy):
+    bucket.put_many({"a": b"source", "b": b"target"})
+    mount = user.mount(f"s3://{bucket.name}")
+    with proxy.hold("CopyObject", times=1) as copy:
+        with subprocess.Popen([*MV, mount / "a", mount / "b"]) as mv:
+            copy.wait()
+            mv.send_signal(signal.SIGINT)
+        retry = subprocess.Popen([sys.executable, "-IS", "-c", "import os; os.rename('a', 'b')"], cwd=mount.path)
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            retry.wait(1)
+    assert retry.wait() == 0
+    assert bucket.contents() == {"b": b"source"}
+    assert (mount / "b").read_bytes() == b"source"
+
+
+def test_a_write_waits_for_the_delete_of_a_killed_command(user, bucket, proxy):
+    bucket.put("f", b"old")
+    mount = user.mount(f"s3://{bucket.name}")
+    with proxy.hold(DELETES) as delete:
+        with subprocess.Popen(["goosefs", "fs", "rm", f"file://{mount.path}/f"], env=user.environment) as rm:
+            delete.wait()
+            rm.kill()
+        writer = start_writing(mount, "f")
+    assert writer.wait() == 0
+    assert bucket.contents() == {"f": b"new\n"}
+
+
+def test_the_open_of_a_killed_writer_truncates_nothing(user, bucket, proxy):
+    bucket.put("f", b"old")
+    mount = user.mount(f"s3://{bucket.name}", "--freshness", "strict")
+    # The lookup and the `open` of a descriptor's path do not coincide, so the held request belongs to the `open`.
+    descriptor = os.open(mount / "f", os.O_PATH)
+    command = ["sh", "-c", f": >/proc/self/fd/{descriptor}"]
+    with proxy.hold("HeadObject", "f") as lookup, subprocess.Popen(command, pass_fds=[descriptor]) as writer:
+        lookup.wait()
+        writer.kill()
+    os.close(descriptor)
+    user.cli("umount", "mnt")
+    assert bucket.contents() == {"f": b"old"}
+
+
+@pytest.mark.parametrize("gone", [[], NAMES[:5]], ids=["nothing deleted", "some deleted"])
+def test_the_next_mount_stops_a_delete_and_forgets_what_is_gone(user, uri, bucket, proxy, gone):
+    mount = user.mount(uri, "--freshness", "never")
+    assert sorted(os.listdir(mount / "src")) == NAMES
+    delete = proxy.hold(DELETES)
+    with subprocess.Popen(["goosefs", "fs", "rm", "-R", f"file://{mount.path}/src"], env=user.environment) as rm:
+        delete.wait()
+        mount.kill()
+        rm.kill()
+    eventually(mount.has_ended)
+    delete.discard()
+    for name in gone:
+        bucket.delete(f"src/{name}")
+    eventually(lambda: proxy.in_flight == 0)
+    proxy.clear()
+
+    mount = user.mount(uri, "--freshness", "never")
+    assert 'the delete of "src". This mount stops it' in mount.output
+    assert sorted(os.listdir(mount / "src")) == names(bucket, "src/") == NAMES[len(gone) :]
+    assert not proxy.requests(DELETES)
+
+
+def test_mv_finishes_a_rename_that_has_failed_after_its_commit(user, bucket, proxy):
+    bucket.put("a", b"source")
+    mount = user.mount(f"s3://{bucket.name}", "-o", "attr_timeout=600,entry_timeout=600")
+    command = ["mv", "-T", mount / "a", mount / "b"]
+    with proxy.refuse(DELETES):
+        assert subprocess.run(command).returncode == 1
+    eventually(lambda: (mount / "a").stat().st_ino != (mount / "b").stat().st_ino)
+    subprocess.run(command, check=True)
+    assert bucket.contents() == {"b": b"source"}
 
 
 def test_private_files_that_a_failed_rename_leaves_behind_keep_their_modes(user, bucket, proxy):

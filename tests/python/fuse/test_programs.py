@@ -17,7 +17,7 @@ from prerequisites import prepare
 UNSUPPORTED = {
     "special files": r"::(fifo|block|char|socket)$|^(mkfifo|mknod)::|^open::(fifo_|socket_)",
     "hard links": r"^link::|^rename::(to_multiply_linked|preserve_metadata)::|^unlink::\w+_ctime_\w+::",
-    "ctime": r"^rename::changed_ctime_success::|^ftruncate::unchanged_ctime_failed$",
+    "ctime": r"^ftruncate::unchanged_ctime_failed$",
     "link counts": r"^rename::updates_link_parent$",
 }
 
@@ -138,4 +138,4 @@ def test_pjdfstest(shared, start_mount, short_store, tmp_path):
     for name, result in re.findall(r"^(\S+) +(ok|skipped|FAILED)$", output, re.MULTILINE):
         reasons = (reason for reason, pattern in UNSUPPORTED.items() if re.search(pattern, name))
         counts[next(reasons, name) if result == "FAILED" else result] += 1
-    assert counts == {"ok": 198, "skipped": 14, "special files": 175, "hard links": 6, "ctime": 4, "link counts": 1}
+    assert counts == {"ok": 201, "skipped": 14, "special files": 175, "hard links": 6, "ctime": 1, "link counts": 1}

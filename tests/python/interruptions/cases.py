@@ -10,6 +10,11 @@ from interruptions.operations import Operation
 OUTSIDE = b"<outside>"
 
 
+def next_content(key: str) -> bytes:
+    """Returns the content that the user writes after the interruption."""
+    return f"<next {key}>".encode()
+
+
 class Interruption(enum.Enum):
     CALLER_DIES = enum.auto()
     CONNECTION_BREAKS = enum.auto()
@@ -20,10 +25,11 @@ class Interruption(enum.Enum):
 
 
 class Reaction(enum.Enum):
-    """What another program does to a key during the interruption."""
-
+    # Another program changes one key in the bucket during the interruption.
     DELETE = enum.auto()
     REWRITE = enum.auto()
+    # As soon as the caller is gone, its user writes all sources and targets through the mount.
+    NEXT_WRITE = enum.auto()
 
 
 @dataclasses.dataclass(frozen=True)
@@ -32,7 +38,8 @@ class Case:
     point: Point
     interruption: Interruption
     reaction: Reaction
-    key: str
+    # Empty for `NEXT_WRITE`.
+    key: str = ""
 
     def __str__(self) -> str:
         reaction = f"{self.reaction.name} {self.key}"
@@ -51,6 +58,8 @@ class Outcome:
     earlier: list[Executed]
     later: list[Executed]
     has_succeeded: bool
+    # The keys whose next write has succeeded.
+    written: list[str]
 
     def __str__(self) -> str:
         def describe(requests: list[Executed]) -> str:
@@ -60,5 +69,5 @@ class Outcome:
             f"{self.case} (in {self.directory}; the caller {'succeeded' if self.has_succeeded else 'failed'})\n"
             f"    earlier: {describe(self.earlier)}\n"
             f"    later: {describe(self.later)}\n"
-            f"    left: {sorted(self.final)}"
+            f"    left: {self.final}"
         )

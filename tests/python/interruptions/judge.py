@@ -2,7 +2,7 @@
 
 import re
 
-from interruptions.cases import OUTSIDE, Interruption, Outcome, Reaction
+from interruptions.cases import OUTSIDE, Interruption, Outcome, Reaction, next_content
 from interruptions.gate import Step
 from interruptions.operations import NEW, TREE
 
@@ -11,6 +11,8 @@ DELETES = ("DeleteObject", "DeleteObjects")
 
 def losses(outcome: Outcome) -> set[bytes]:
     """Returns the labels of the contents that are gone without a request or a stated race."""
+    if outcome.case.reaction == Reaction.NEXT_WRITE:
+        return losses_after_next_write(outcome)
     operation = outcome.case.operation
     # What the other program has destroyed is not GooseFS's loss.
     owed = labels(outcome.resumed) - {NEW}
@@ -23,6 +25,15 @@ def losses(outcome: Outcome) -> set[bytes]:
         owed.add(NEW)
     lost = owed - labels(outcome.final)
     return {label for label in lost if not is_stated_race(outcome, label)}
+
+
+def losses_after_next_write(outcome: Outcome) -> set[bytes]:
+    """No race excuses a write through GooseFS. It must be at its own key, and the other files must be somewhere."""
+    operation = outcome.case.operation
+    kept = set(operation.objects) - {*operation.contested, *operation.deletes}
+    owed = labels({key: operation.old_content(key) for key in kept if not key.endswith("/")}) | {b"<bystander>"}
+    lost_writes = {next_content(key) for key in outcome.written if outcome.final.get(key) != next_content(key)}
+    return lost_writes | (owed - labels(outcome.final))
 
 
 def labels(objects: dict[str, bytes]) -> set[bytes]:

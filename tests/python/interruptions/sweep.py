@@ -13,10 +13,10 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
 from conftest import eventually
-from interruptions.cases import OUTSIDE, Case, Interruption, Outcome, Reaction
+from interruptions.cases import OUTSIDE, Case, Interruption, Outcome, Reaction, next_content
 from interruptions.gate import Gate, GatedProxy, Point, Step
 from interruptions.operations import INPUTS, NEW, Operation
-from interruptions.rig import Caller, Rig
+from interruptions.rig import Caller, Rig, Script
 from stores.s3 import Bucket
 
 BATCH_CASES = 40
@@ -24,6 +24,8 @@ BATCH_CASES = 40
 ATTEMPTS = 2
 # The cases of a batch wait this long for the slowest. A request that is stopped for 15 s would time out.
 ARRIVAL_SECONDS = 10
+# The next writes get this long to reach the mount, before the requests of a killed caller continue.
+HEAD_START_SECONDS = 2
 END_SECONDS = 240
 # No event marks the end of a recovery. The leader's longest pause is the 15 s that it leaves a draft to its writer.
 QUIET_SECONDS = 17
@@ -49,6 +51,8 @@ class Interrupted:
     before_reaction: dict[str, bytes]
     after_reaction: dict[str, bytes]
     earlier_requests: int
+    # The user's next writes, by key.
+    writers: dict[str, Script] = dataclasses.field(default_factory=dict)
 
 
 class Sweep:
@@ -61,18 +65,23 @@ class Sweep:
             (rig.directory / name).write_bytes(data)
 
     def plan(self, operations: Sequence[Operation], interruptions: Iterable[Interruption]) -> list[Case]:
-        """Runs each operation undisturbed, and returns the cases for the requests that it has sent."""
-        runs = self._start([(operation, None) for operation in operations])
-        eventually(lambda: all(map(self._has_ended, runs)), END_SECONDS, "the end of the undisturbed operations")
-        for run in runs:
-            self._check_undisturbed(run)
+        """Returns the cases in which another program changes the bucket."""
+        runs = self._record(operations)
         return [
             Case(run.operation, point, interruption, reaction, key)
             for interruption in interruptions
             for run in runs
             for point in points([request.step for request in run.gate.log])
             for key in run.operation.contested
-            for reaction in Reaction
+            for reaction in (Reaction.DELETE, Reaction.REWRITE)
+        ]
+
+    def plan_next_writes(self, operations: Sequence[Operation], interruption: Interruption) -> list[Case]:
+        """Returns the cases in which the user writes next."""
+        return [
+            Case(run.operation, point, interruption, Reaction.NEXT_WRITE)
+            for run in self._record(operations)
+            for point in points([request.step for request in run.gate.log])
         ]
 
     def run(self, cases: Sequence[Case]) -> list[Outcome]:
@@ -90,6 +99,14 @@ class Sweep:
             self._wait_for_callers(interrupted)
         self._wait_until_quiet()
         return in_parallel(self._outcome, interrupted)
+
+    def _record(self, operations: Sequence[Operation]) -> list[Run]:
+        """Runs each operation undisturbed, to learn its requests."""
+        runs = self._start([(operation, None) for operation in operations])
+        eventually(lambda: all(map(self._has_ended, runs)), END_SECONDS, "the end of the undisturbed operations")
+        for run in runs:
+            self._check_undisturbed(run)
+        return runs
 
     def _interrupt(self, cases: Sequence[Case], interruption: Interruption) -> list[Interrupted]:
         runs = self._start([(case.operation, case.point) for case in cases])
@@ -109,13 +126,30 @@ class Sweep:
         elif interruption == Interruption.HOST_DIES:
             self._rig.kill_host()
         interrupted = in_parallel(lambda case: self._react(case, stopped[case]), stopped)
+        writing = [each for each in interrupted if each.case.reaction == Reaction.NEXT_WRITE]
+        if interruption == Interruption.CALLER_DIES:
+            head_start = time.monotonic() + HEAD_START_SECONDS
+            eventually(lambda: self._advance_writes(writing) or time.monotonic() > head_start)
         has_crashed = interruption in (Interruption.SERVERS_DIE, Interruption.HOST_DIES)
         self._proxy.crashes += has_crashed
         for run in runs:
             run.gate.open(cuts_connection=interruption != Interruption.CALLER_DIES)
         if has_crashed:
             self._rig.restart()
+        # The next batch must not interrupt these writes.
+        self._rig.mount.note_progress()
+        eventually(lambda: self._advance_writes(writing), END_SECONDS, "the end of the next writes")
         return interrupted
+
+    def _advance_writes(self, writing: list[Interrupted]) -> bool:
+        """Starts the writes of the cases whose callers have ended, and returns whether all writes have ended."""
+        for each in writing:
+            if each.run.caller.has_ended() and not each.writers:
+                for key in each.case.operation.contested:
+                    # A redirection commits twice, and ignores a failed `close`, so it is the easiest write to lose.
+                    script = f"mkdir -p $M/{os.path.dirname(key)}; printf '{next_content(key).decode()}' >$M/{key}"
+                    each.writers[key] = self._rig.start_script(script, each.run.directory)
+        return all(each.writers and all(map(Script.has_ended, each.writers.values())) for each in writing)
 
     def _start(self, plans: Sequence[tuple[Operation, Point | None]]) -> list[Run]:
         self._rig.mount.note_progress()
@@ -160,7 +194,7 @@ class Sweep:
         after = {key: data for key, data in before.items() if key != case.key}
         if case.reaction == Reaction.DELETE:
             self._bucket.delete(f"{run.directory}/{case.key}")
-        else:
+        elif case.reaction == Reaction.REWRITE:
             self._bucket.put(f"{run.directory}/{case.key}", OUTSIDE)
             after[case.key] = OUTSIDE
         return Interrupted(case, run, before, after, len(run.gate.log))
@@ -193,6 +227,7 @@ class Sweep:
             earlier=run.gate.log[: interrupted.earlier_requests],
             later=run.gate.log[interrupted.earlier_requests :],
             has_succeeded=run.caller.has_succeeded(),
+            written=[key for key, writer in interrupted.writers.items() if writer.has_succeeded()],
         )
 
     def _objects(self, directory: str) -> dict[str, bytes]:

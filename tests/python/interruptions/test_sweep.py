@@ -1,4 +1,4 @@
-"""Interrupts every operation that changes a store, lets another program react, and looks for lost content."""
+"""Interrupts every operation that changes a store, lets someone react, and looks for lost content."""
 
 import random
 
@@ -17,12 +17,22 @@ SEED = 1
 SAMPLED_CASES = 60
 # Some requests depend on timing or are sent only once by a server, so not every recorded point comes again.
 REACHED_SHARE = 0.75
+# A write fails if the operation removes its directory meanwhile.
+WRITTEN_SHARE = 0.5
 
 
 def check(cases, outcomes):
     faults = [f"{sorted(lost)} lost by {outcome}" for outcome in outcomes if (lost := losses(outcome))]
     assert not faults, "\n".join(faults)
     assert len(outcomes) >= REACHED_SHARE * len(cases)
+
+
+def check_next_writes(sweep, operations, interruption):
+    cases = sweep.plan_next_writes(operations, interruption)
+    outcomes = sweep.run(cases)
+    check(cases, outcomes)
+    attempted = sum(len(outcome.case.operation.contested) for outcome in outcomes)
+    assert sum(len(outcome.written) for outcome in outcomes) >= WRITTEN_SHARE * attempted
 
 
 def test_a_sample_of_interruptions_loses_nothing(start_sweep):
@@ -49,6 +59,20 @@ def test_no_interruption_loses_content_where_conditions_replace_lookups(start_sw
     operations = [each for each in OPERATIONS if each.name.startswith(("mount: rename", "mount: delete"))]
     cases = sweep.plan(operations, [interruption])
     check(cases, sweep.run(cases))
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("interruption", Interruption, ids=lambda interruption: interruption.name.lower())
+@pytest.mark.parametrize("path", ["command", "mount", "gateway"])
+def test_no_interruption_costs_the_next_write(start_sweep, path, interruption):
+    check_next_writes(start_sweep(), [each for each in OPERATIONS if each.name.startswith(path)], interruption)
+
+
+def test_the_sweep_finds_that_release_0_6_loses_a_write_to_the_target_of_a_rename(start_sweep, old_binary):
+    sweep = start_sweep(old_binary)
+    renames = [operation for operation in OPERATIONS if operation.name == "mount: rename onto a file"]
+    outcomes = sweep.run(sweep.plan_next_writes(renames, Interruption.CALLER_DIES))
+    assert any(b"<next g>" in losses(outcome) for outcome in outcomes)
 
 
 def test_the_sweep_finds_that_release_0_5_deletes_sources_whose_copies_were_removed(start_sweep, fifth_binary):
