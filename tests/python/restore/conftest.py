@@ -5,7 +5,7 @@ import subprocess
 import pytest
 
 from conftest import Group, eventually, free_ports
-from stores.conftest import bucket, minio_server, moto_server, proxy, s3_server  # noqa: F401
+from stores.conftest import bucket, minio_server, moto_server, old_binary, proxy, s3_server  # noqa: F401
 
 BLOCK_BYTES = 1 << 20
 WORKERS = ["worker", "second"]

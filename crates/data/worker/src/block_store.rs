@@ -19,6 +19,7 @@ mod disk;
 mod evict;
 mod extra;
 mod health;
+mod history;
 pub mod io;
 mod layout;
 mod lease;
@@ -50,6 +51,7 @@ pub(crate) use block::pieces_of;
 pub use block::{Lease, OpenGuard, ReadOutcome};
 pub use corruption_flag::CorruptionFlag;
 pub use disk::{DEFAULT_DISK_CALLS, DISK_TIMEOUT};
+pub use history::Verdict;
 pub use layout::Identity;
 pub use link::LinkTarget;
 pub use pack::PACKED_BYTES_MAX;
@@ -96,6 +98,8 @@ pub(crate) struct Inner {
     dirs: Vec<OnceLock<Dir>>,
     /// The worker's identity, as recorded in its directories.
     identity: Mutex<Identity>,
+    /// No other lock is taken while this one is held.
+    history: Mutex<history::History>,
     state: state_lock::StateLock,
     blocks: Arc<BlockTable>,
     open_packs: Arc<OpenPacks>,

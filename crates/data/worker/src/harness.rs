@@ -120,6 +120,11 @@ impl Harness {
         self.store.reports()
     }
 
+    /// Returns the number of blocks that this process has dropped or set aside as those of another history.
+    pub fn distrusted_blocks(&self) -> usize {
+        self.store.distrusted_blocks()
+    }
+
     /// Returns the worker's id, or `None` until a master assigns one.
     pub fn id(&self) -> Option<WorkerId> {
         self.assembly.leader.identity().worker

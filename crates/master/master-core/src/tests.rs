@@ -622,6 +622,22 @@ fn reply_waits_for_the_log_sync() {
 }
 
 #[test]
+fn a_request_that_waits_for_the_election_takes_its_id_under_the_new_leadership() {
+    let mut world = World::new(3);
+    world.crash();
+    let path = GfsPath::parse("/a").expect("a path");
+    let op = CreateDirectory { path, recursive: false, allow_exists: false, mode: Mode::new(0o755) };
+    world.request(Op::CreateDirectory(op));
+    world.settle();
+
+    let leaderships = world.shared.read_any(meta::leaderships).expect("readable");
+    let [_, formatted, restarted] = leaderships[..] else { panic!("{leaderships:?}") };
+    assert_eq!(restarted.first, formatted.first);
+    assert_eq!(world.core.namespace().counters().next_container.0, restarted.first.0 + 1);
+    assert_eq!(world.shared.leadership_id(), restarted.id);
+}
+
+#[test]
 fn requests_that_arrive_during_a_sync_share_the_next_one() {
     let mut world = World::new(4);
     let mkdir = |n: u64| {

@@ -19,8 +19,16 @@ impl Inner {
     }
 
     /// Visits all blocks in id order. Blocks that are added meanwhile may be missed.
-    pub(super) fn for_each_block(&self, mut visit: impl FnMut(&mut State, BlockId, BlockInfo)) {
-        let mut last = None;
+    pub(super) fn for_each_block(&self, visit: impl FnMut(&mut State, BlockId, BlockInfo)) {
+        self.for_each_block_after(None, visit);
+    }
+
+    /// Like [`Inner::for_each_block`], for the blocks after `last`.
+    pub(super) fn for_each_block_after(
+        &self,
+        mut last: Option<BlockId>,
+        mut visit: impl FnMut(&mut State, BlockId, BlockInfo),
+    ) {
         let mut visit_batch = |state: &mut State| {
             let batch: Vec<_> = state.tiers.blocks_after(last).take(BLOCKS_PER_HOLD).collect();
             last = batch.last().map(|(block, _)| *block);

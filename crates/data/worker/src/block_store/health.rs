@@ -112,7 +112,7 @@ impl Inner {
     }
 
     /// Abandons a directory and drops all its blocks. Readers that have one open can continue.
-    fn abandon(&self, state: &mut MutexGuard<'_, State>, dir: DirIndex, why: &str) {
+    pub(super) fn abandon(&self, state: &mut MutexGuard<'_, State>, dir: DirIndex, why: &str) {
         let mut blocks = 0_usize;
         let mut only_there = 0_usize;
         loop {

@@ -8,20 +8,23 @@
 //! <dir>/blocks/packs/<id>.pack        the bytes and sidecars of small blocks
 //! <dir>/blocks/packs/<id>.index       their places in that pack
 //! <dir>/blocks/order                  the eviction order, in one directory
+//! <dir>/blocks/00/<stem 0>.meta.tmp   the leaderships under which the blocks arrived
 //! <dir>/damaged/                      blocks with an unreadable sidecar that may exist nowhere else
 //! ```
 //! A stem is `<container>-<index>.<serial>` in hexadecimal. The serial is new for each copy, so that removing an old
-//! copy late never hits a new one of the same block. Files ending in `.tmp` are being written.
+//! copy late never hits a new one of the same block. Other files ending in `.tmp` are being written.
 
 use super::disk::Disk;
 use super::io::{BlockFile, BlockIo};
 use super::pack::PackId;
 use crate::error::WorkerError;
 use durable::{Durability, FileOps};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use types::history::Leadership;
 use types::{BlockId, ClusterId, ContainerId, DirIndex, Incarnation, WorkerId};
 
 /// Version of the on-disk format of a storage directory.
@@ -30,6 +33,10 @@ pub const FORMAT: u32 = 1;
 pub const SHARDS: u64 = 256;
 /// Size limit for reading an identity file, which has a few hundred bytes.
 const IDENTITY_BYTES_MAX: u64 = 64 * 1024;
+
+/// The list of leaderships is named like a leftover of a block that cannot exist. Releases before 0.7.0 therefore delete
+/// it when they start. They would not update it, and it would then discredit the blocks that they add.
+pub const LEADERSHIPS_NAME: &str = "0000000000-000000.000000000000.meta.tmp";
 
 /// A worker's identity, which is stored in each of its directories.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -81,6 +88,8 @@ pub struct Dir {
     pub disk: Arc<Disk>,
     /// The free space that a write must leave, or 0 while it need not check.
     pub guarded_bytes: Arc<AtomicU64>,
+    /// The newest entry of the list on disk. The lock is held while that list is replaced.
+    pub saved_leadership: Arc<Mutex<Option<Leadership>>>,
 }
 
 /// One copy of a block on disk.
@@ -101,7 +110,7 @@ pub enum FileKind {
 
 impl Dir {
     pub fn new(index: DirIndex, root: PathBuf) -> Dir {
-        Dir { index, root, disk: Arc::default(), guarded_bytes: Arc::default() }
+        Dir { index, root, disk: Arc::default(), guarded_bytes: Arc::default(), saved_leadership: Arc::default() }
     }
     pub fn lock(&self) -> PathBuf {
         self.root.join("lock")
@@ -114,6 +123,9 @@ impl Dir {
     }
     pub fn order(&self) -> PathBuf {
         self.blocks().join("order")
+    }
+    pub fn leaderships(&self) -> PathBuf {
+        self.shard(0).join(LEADERSHIPS_NAME)
     }
     pub fn packs(&self) -> PathBuf {
         self.blocks().join("packs")
@@ -277,6 +289,7 @@ mod tests {
         assert_eq!(parse_name(&name(&dir.meta(copy))), Some((copy, FileKind::Meta)));
         assert_eq!(parse_name(&name(&temporary_path(&dir.meta(copy)))), Some((copy, FileKind::Temporary)));
         assert_eq!(dir.data(copy), Path::new("/d/blocks/e7/00000013e4-000003.000000000011.data"));
+        assert_eq!(parse_name(LEADERSHIPS_NAME).map(|(_, kind)| kind), Some(FileKind::Temporary));
         for other in ["lost+found", "x.data", "1-2.3", "zz-1.1.data"] {
             assert_eq!(parse_name(other), None, "{other}");
         }

@@ -135,6 +135,7 @@ impl Inner {
     /// Runs one batch of maintenance on a directory, and returns whether work may remain. Blocks for up to a second or
     /// two.
     fn maintain_directory(&self, dir: &Dir) -> bool {
+        self.save_leaderships(dir);
         let (trash, dirty) = {
             let mut state = self.state.lock();
             let open = state.dirty.iter().filter_map(|block| self.blocks.loaded(*block));

@@ -30,6 +30,9 @@ impl BlockStore {
     /// Runs the migrations that the last [`BlockStore::run_maintenance`] planned. Returns immediately if another
     /// migration is running. Cancel-safe: a block whose migration is incomplete stays where it was.
     pub async fn run_migrations(&self) {
+        if !self.inner.history.lock().allows_migrations() {
+            return;
+        }
         let Ok(_guard) = self.inner.migration_lock.try_lock() else { return };
         while let Some(migration) = self.next_migration() {
             let rate = *self.inner.migration_rate.lock();

@@ -4,6 +4,7 @@ use super::access_log::AccessLog;
 use super::assembling::Assemblies;
 use super::corrupt::CorruptPieces;
 use super::disk::FAILOVER_TIMEOUT;
+use super::history::History;
 use super::io::{BlockIo, DirectoryLock};
 use super::layout::{Dir, Identity};
 use super::prefetch_budget::PrefetchBudget;
@@ -87,6 +88,7 @@ impl BlockStore {
             let panicked = || Err(WorkerError::Bug("the scan of a storage directory panicked".into()));
             running.into_iter().map(|(dir, scan)| (dir, scan.join().unwrap_or_else(|_| panicked()))).collect()
         });
+        let history = History::load(io.as_ref(), &working);
         let mut state = State::new(tiers);
         let (mut serial_max, mut scanned, mut quarantined) = (0, Vec::new(), Vec::new());
         for (index, scan) in scans {
@@ -139,6 +141,7 @@ impl BlockStore {
             io,
             dirs: dirs.into_iter().map(OnceLock::from).chain(empty_slots).collect(),
             identity: Mutex::new(identity),
+            history: Mutex::new(history),
             blocks: Arc::clone(&state.blocks),
             open_packs: Arc::clone(&state.open_packs),
             measured_capacity_bytes: AtomicU64::new(state.tiers.capacity_bytes()),

@@ -15,7 +15,7 @@ mod index;
 mod space;
 
 pub(super) use files::OpenPacks;
-pub(super) use index::scan;
+pub(super) use index::{clear_entries, list, scan};
 pub(super) use space::Packs;
 
 use std::num::NonZeroU32;

@@ -189,6 +189,7 @@ impl Inner {
             });
         }
         let mut scanned = scan(io, &dir)?;
+        self.check_history(&dir, &scanned)?;
         scanned.blocks.sort_by_key(|block| block.copy.serial);
         Ok(OpenedDirectory { config, lock, scan: scanned })
     }

@@ -1,7 +1,7 @@
 //! Scans a storage directory at start-up for blocks and crash leftovers.
 
 use super::io::BlockIo;
-use super::layout::{BlockCopy, Dir, FileKind, SHARDS, parse_name};
+use super::layout::{BlockCopy, Dir, FileKind, LEADERSHIPS_NAME, SHARDS, parse_name};
 use super::pack::{self, Packs, Slot};
 use super::sidecar::{SIDECAR_BYTES_MAX, Sidecar};
 use crate::error::WorkerError;
@@ -62,7 +62,7 @@ pub fn scan(io: &dyn BlockIo, dir: &Dir) -> Result<Scan, WorkerError> {
         io.make_dir(&path).map_err(|error| WorkerError::disk("create", &path, error))?;
         let names = io.list(&path).map_err(|error| WorkerError::disk("list", &path, error))?;
         let mut copies: BTreeMap<BlockCopy, CopyFiles> = BTreeMap::new();
-        for entry in names.into_iter().filter(|entry| !entry.is_dir) {
+        for entry in names.into_iter().filter(|entry| !entry.is_dir && entry.name != LEADERSHIPS_NAME) {
             match parse_name(&entry.name) {
                 Some((copy, FileKind::Data)) => copies.entry(copy).or_default().data_bytes = Some(entry.length),
                 Some((copy, FileKind::Meta)) => copies.entry(copy).or_default().has_meta = true,

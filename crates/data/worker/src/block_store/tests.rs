@@ -1,5 +1,6 @@
 mod damage;
 mod demote;
+mod history;
 mod link;
 mod locking;
 mod packs;

@@ -408,6 +408,13 @@ impl Driver {
             if response.usage_recorded {
                 components.leader.follow(&link, Term(response.term));
             }
+            // The commands name blocks by id. The master repeats them when the heartbeat is sent again.
+            if response.leadership.is_some()
+                && let Err(error) = components.resolver.accept_leadership(response.leadership).await
+            {
+                debug!(error = %error.sentence(), "cannot use the heartbeat's response yet");
+                return Event::HeartbeatFailed { sequence, kind: ErrorKind::Unavailable };
+            }
             if response.report_uploads
                 && let Some(uploads) = components.completing.list()
                 && let Err(error) =
@@ -549,6 +556,11 @@ async fn send_registration(
     link: &MasterLink,
     resume_point: ResumePoint,
 ) -> Result<Registered, WorkerError> {
+    // A master must not take the blocks of another history for copies of its own files. A new session needs the leader
+    // anyway, whereas a standby accepts an existing one during an election.
+    if resume_point.epoch == 0 {
+        components.resolver.judge_history().await?;
+    }
     let info = WorkerInfo {
         host: components.host.clone(),
         rpc_port: components.rpc_port,

@@ -3,14 +3,17 @@
 //! Results stay in bounded caches for the lifetime that the master specifies. Values supplied by clients are not
 //! trusted, unless the leader has signed them as a read grant.
 
+mod history;
+
 use super::MasterLink;
 use super::resolve_batch::ResolveBatcher;
-use crate::block_store::Origin;
+use crate::block_store::{BlockStore, Origin};
 use crate::error::WorkerError;
 use crate::metrics::Metrics;
 use crate::recent::Recent;
 use crate::sharded::{SHARDS, Sharded};
 use bytes::Bytes;
+use history::{HistoryCheck, Trust};
 use parking_lot::Mutex;
 use proto::internal::{
     Access, AssertedGroups, ResolveRequest, ResolveResponse, ResolveUploadRequest, ResolveUploadResponse,
@@ -52,7 +55,7 @@ const RENEWAL_TIMEOUT: Duration = Duration::from_secs(1);
 const GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 /// The master's metadata for one generation of a file.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Debug)]
 pub struct ResolvedFile {
     pub container: ContainerId,
     pub mount: MountId,
@@ -84,6 +87,8 @@ pub struct ResolvedFile {
     pub draft: Option<Box<DraftUpload>>,
     /// Set for a retired generation that appends have extended; see [`Resolver::successor_of`].
     pub successor: Option<Arc<ResolvedFile>>,
+    /// Ends if the masters continue from a state in which the container does not exist yet.
+    pub trust: Trust,
 }
 
 /// How a draft is written to the under store.
@@ -107,7 +112,7 @@ pub struct AppendBase {
 }
 
 impl ResolvedFile {
-    fn from_wire(response: ResolveResponse) -> Result<ResolvedFile, WorkerError> {
+    fn from_wire(response: ResolveResponse, trust: &Trust) -> Result<ResolvedFile, WorkerError> {
         let invalid = |field: String| WorkerError::Bug(format!("the master's response for a file has {field}"));
         let parse = |text: &str| match text {
             "" => Ok(None),
@@ -147,7 +152,11 @@ impl ResolvedFile {
             has_cached_blocks: response.has_cached_blocks,
             has_quota: response.has_quota,
             draft: draft.transpose()?,
-            successor: response.successor.map(|next| ResolvedFile::from_wire(*next).map(Arc::new)).transpose()?,
+            successor: response
+                .successor
+                .map(|next| ResolvedFile::from_wire(*next, trust).map(Arc::new))
+                .transpose()?,
+            trust: trust.clone(),
             owner: response.owner,
             group: response.group,
             mode: Mode::new(u16::try_from(response.mode & 0o7777).expect("twelve bits fit")),
@@ -162,7 +171,8 @@ impl ResolvedFile {
 
     /// Returns the object from which the file's blocks can be fetched, if the under store has one.
     pub fn origin(&self) -> Option<Origin> {
-        let key = self.key.clone()?;
+        // A read that outlives its history must not fill the blocks of the next file with this container.
+        let key = self.key.clone().filter(|_| self.trust.covers(self.container))?;
         Some(Origin { mount: self.mount, key, fingerprint: self.fingerprint.clone() })
     }
 }
@@ -188,6 +198,7 @@ struct CachedFile {
 /// Resolves files at the master and caches the results.
 pub struct Resolver {
     link: Arc<MasterLink>,
+    history: HistoryCheck,
     batcher: Arc<ResolveBatcher>,
     clock: Arc<dyn Clock>,
     metrics: Arc<Metrics>,
@@ -211,7 +222,7 @@ pub struct HeldPreview {
 }
 
 impl Resolver {
-    pub fn new(link: Arc<MasterLink>, clock: Arc<dyn Clock>, metrics: Arc<Metrics>) -> Resolver {
+    pub fn new(link: Arc<MasterLink>, store: BlockStore, clock: Arc<dyn Clock>, metrics: Arc<Metrics>) -> Resolver {
         let files = Sharded::new(|| Recent::new(CACHED_FILES / SHARDS));
         let permissions = Sharded::new(|| Recent::new(CACHED_PERMISSIONS / SHARDS));
         let batcher = ResolveBatcher::new(Arc::clone(&link));
@@ -221,6 +232,7 @@ impl Resolver {
         let groups = rpc::Groups::system(Arc::clone(&clock));
         let previews = Mutex::new(Recent::new(HELD_PREVIEWS));
         Resolver {
+            history: HistoryCheck::new(store),
             batcher,
             link,
             clock,
@@ -258,6 +270,7 @@ impl Resolver {
                 self.permissions.lock(container.0).remove(&permission);
                 Err(error)
             }
+            Ok(Err(_)) | Err(_) if !cached.file.trust.covers(container) => wait_for_master(READ_TIMEOUT, request).await,
             Ok(Err(_)) | Err(_) => {
                 self.permissions.lock(container.0).insert(permission, self.clock.monotonic() + GRACE_PERIOD);
                 self.set_expired(container, false);
@@ -273,7 +286,11 @@ impl Resolver {
         let users = self.groups.table();
         let permission = ReadPermission { users_version: users.version, ..self.permission(caller, container).ok()? };
         let grant = self.link.grant_verifier.read().as_ref()?.verify(signed, caller, &users)?;
-        let file = ResolvedFile::from_wire(grant.file).ok().filter(|file| file.container == container)?;
+        // The read then resolves the file itself, which has the worker's blocks judged.
+        if grant.file.leadership.is_some() && !self.history.is_current(grant.file.leadership) {
+            return None;
+        }
+        let file = self.history.file_from_wire(grant.file).ok().filter(|file| file.container == container)?;
         self.files.lock(container.0).insert(container, CachedFile { file: Arc::new(file), is_expired: false });
         self.permissions.lock(container.0).insert(permission, now + grant.remaining);
         Some(())
@@ -355,7 +372,9 @@ impl Resolver {
     async fn resolve_for_writer(&self, request: &ResolveRequest) -> Result<Arc<ResolvedFile>, WorkerError> {
         wait_for_master(WRITE_TIMEOUT, || async {
             self.metrics.resolves.inc();
-            ResolvedFile::from_wire(self.link.resolve(request.clone()).await?).map(Arc::new)
+            let response = self.link.resolve(request.clone()).await?;
+            self.accept_leadership(response.leadership).await?;
+            self.history.file_from_wire(response).map(Arc::new)
         })
         .await
     }
@@ -450,6 +469,7 @@ impl Resolver {
             Access::Read => Box::pin(self.batcher.resolve(request)).await?,
             Access::Write => Box::pin(self.link.resolve(request)).await?,
         };
+        self.accept_leadership(response.leadership).await?;
         if !response.preview.is_empty() {
             // A slice would keep the response of a whole batch in memory.
             let content = Bytes::copy_from_slice(&response.preview);
@@ -458,7 +478,7 @@ impl Resolver {
                 .insert(ContainerId(response.container), HeldPreview { content, file_length: response.length });
         }
         let lifetime = Duration::from_millis(u64::from(response.right_valid_ms));
-        let file = Arc::new(ResolvedFile::from_wire(response)?);
+        let file = Arc::new(self.history.file_from_wire(response)?);
         if file.container != container {
             return Err(WorkerError::Bug(format!("requested {container}, but the master returned {}", file.container)));
         }

@@ -97,8 +97,12 @@ impl Assembly {
         let (token, dial) = (Arc::clone(&transports.token), Arc::clone(&transports.dial));
         let leader = Arc::new(MasterLink::new(config.masters.clone(), token, config.master_timeout, dial, identity));
         let tasks = TaskTracker::new();
-        let resolver =
-            Arc::new(Resolver::new(Arc::clone(&leader), Arc::clone(&transports.clock), Arc::clone(&metrics)));
+        let resolver = Arc::new(Resolver::new(
+            Arc::clone(&leader),
+            store.clone(),
+            Arc::clone(&transports.clock),
+            Arc::clone(&metrics),
+        ));
         let layer_options = LayerOptions {
             calls_max: config.fetches_per_store.max(LayerOptions::default().calls_max),
             streams_max: config.fetches_per_store,

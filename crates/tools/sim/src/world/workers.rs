@@ -336,6 +336,10 @@ impl World {
             return Ok(());
         }
         let Some(process) = &mut machine.process else { return Ok(()) };
+        // No fault puts a master's state back, so there is only one history.
+        if process.harness.distrusted_blocks() > 0 {
+            return Err(Failure::new(Kind::Places, format!("{} distrusts blocks of its own history", machine.name)));
+        }
         let requests = process.outbox.take();
         let mut finished = Vec::new();
         for mut active in std::mem::take(&mut process.active_requests) {

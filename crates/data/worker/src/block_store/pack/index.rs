@@ -108,6 +108,42 @@ pub fn scan(io: &dyn BlockIo, dir: &Dir, result: &mut Scan) -> Result<(), Worker
     Ok(())
 }
 
+/// Returns the packs of `dir`. Blocking.
+pub fn list(io: &dyn BlockIo, dir: &Dir) -> Result<BTreeSet<PackId>, WorkerError> {
+    let path = dir.packs();
+    let files = match io.list(&path) {
+        Err(error) if error.kind() == IoKind::NotFound => Vec::new(),
+        listed => listed.map_err(|error| WorkerError::disk("list", &path, error))?,
+    };
+    Ok(files.iter().filter_map(|file| parse_pack_name(&file.name)).collect())
+}
+
+/// Durably clears the entries of the selected blocks in one index. Blocking.
+pub fn clear_entries(
+    io: &dyn BlockIo,
+    dir: &Dir,
+    id: PackId,
+    is_selected: impl Fn(BlockId) -> bool,
+) -> Result<(), WorkerError> {
+    let path = dir.pack_index(id);
+    let clear = || {
+        let entries = io.read(&path, offset_of(SLOTS_MAX))?;
+        let file = io.open(&path)?;
+        for (number, entry) in (0..SLOTS_MAX).zip(entries.as_chunks().0) {
+            if decode(entry, id, number).is_ok_and(|found| is_selected(found.copy.block)) {
+                file.write_at(&EMPTY, offset_of(number))?;
+            }
+        }
+        // Maintenance may have cleared some of them, and does not sync.
+        file.sync()
+    };
+    match clear() {
+        // The pack has been deleted, or the next start will delete it.
+        Err(error) if matches!(error.kind(), IoKind::NotFound | IoKind::InvalidData) => Ok(()),
+        cleared => cleared.map_err(|error| WorkerError::disk("write", &path, error)),
+    }
+}
+
 /// Adopts the valid entries of an index. The error describes the last invalid one.
 fn adopt_pack(id: PackId, pack_bytes: u64, entries: &[u8], result: &mut Scan) -> Result<(), String> {
     let (first, mut outcome) = (result.blocks.len(), Ok(()));

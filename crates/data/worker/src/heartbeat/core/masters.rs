@@ -20,7 +20,7 @@ pub struct Masters {
     session: Option<(WorkerId, SessionEpoch)>,
     /// For each master, the session epoch in the last registration sent to it, or 0 if it requested a new session.
     requested_epochs: Vec<u64>,
-    /// The highest term seen in any master's commands.
+    /// The highest term seen in any master's commands since the session began.
     term: Term,
 }
 
@@ -97,6 +97,10 @@ impl Masters {
         let is_group = self.cores.len() > 1;
         let new_session =
             if let Event::Registered { worker, epoch, .. } = &event { Some((*worker, *epoch)) } else { None };
+        // Only a current leader grants a new session. Its term is lower than before if its state was put back.
+        if new_session.is_some_and(|(_, epoch)| self.session.is_none_or(|(_, current)| current < epoch)) {
+            self.term = Term(0);
+        }
         let is_session_unknown = is_group && event == Event::RegistrationFailed(ErrorKind::NotFound);
         let ended_epoch = if is_session_unknown { self.end_session(master) } else { None };
         actions.extend(self.step_core(now, master, event));
@@ -376,5 +380,18 @@ mod tests {
         let obeyed = acknowledge(&mut masters, 2001, 0, 2, frees(8));
         assert_eq!(obeyed, [(MasterIndex(0), Action::Free(ContainerId(4)))]);
         assert_eq!(acknowledge(&mut masters, 2002, 1, 2, frees(7)), [], "a deposed leader's commands are ignored");
+    }
+
+    #[test]
+    fn a_new_session_may_begin_at_a_lower_term() {
+        let mut masters = Masters::new(1, 1);
+        let frees = |term| Commands { term: Term(term), free: vec![ContainerId(4)], ..Commands::default() };
+        masters.step(at(0), &Event::Tick);
+        masters.on_response(at(1), MasterIndex(0), registered(5));
+        acknowledge(&mut masters, 2, 0, 1, Commands { register: true, ..frees(8) });
+        masters.step(at(3), &Event::Tick);
+        masters.on_response(at(4), MasterIndex(0), registered(3));
+        let obeyed = acknowledge(&mut masters, 5, 0, 1, frees(7));
+        assert_eq!(obeyed, [(MasterIndex(0), Action::Free(ContainerId(4)))]);
     }
 }

@@ -1,4 +1,4 @@
-//! Reports cached blocks of files whose metadata was lost in a quorum recovery or a restore from backup.
+//! Reports cached blocks of files whose metadata was lost when the masters continued from an older state.
 
 use super::Finding;
 use client::{FileSystem, QuarantinedFile};
@@ -40,7 +40,7 @@ fn format_text(files: &[QuarantinedFile], not_listed: u64) -> String {
         out.push_str(&format!("    and {not_listed} blocks that the master does not list\n"));
     }
     out.push_str(
-        "Their metadata was lost in a forced quorum recovery or a restore from backup. Review them with goosefs \
+        "Their metadata was lost when the masters continued from an older state. Review them with goosefs \
          fsadmin quarantine ls, save those that you need with goosefs fsadmin quarantine export, then run goosefs \
          fsadmin quarantine drop --all. The rest of the cache is kept.\n",
     );

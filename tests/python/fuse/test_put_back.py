@@ -1,0 +1,120 @@
+"""A mount whose state was put back from a copy never serves one file's bytes for another."""
+
+import contextlib
+import shutil
+import subprocess
+
+import pytest
+
+from fuse.account import Account
+from fuse.test_state import release
+
+# The files of each directory have the same lengths, and take their ids in the same order. Some are too large for packs.
+FILES = {
+    f"{directory}/{number}": f"{directory:>6}{number:02}".encode() * (25_000 if number < 6 else 100)
+    for directory in ["kept", "alice", "bob"]
+    for number in range(12)
+}
+
+
+class Home:
+    """An account that mounts one bucket, and keeps copies of its state."""
+
+    def __init__(self, account, uri, proxy):
+        self.account = account
+        self.uri = uri
+        self.proxy = proxy
+        self.state = account.home / ".goosefs"
+
+    @contextlib.contextmanager
+    def mounted(self, *flags):
+        yield self.account.mount(self.uri, *flags)
+        self.account.cli("umount", "mnt")
+
+    def fetches(self, mount, directory):
+        """Checks the files of a directory, and returns whether the store has sent any."""
+        names = [name for name in FILES if name.startswith(directory)]
+        self.proxy.clear()
+        self.account.cli("fs", "ls", mount / directory)
+        assert [name for name in names if (mount / name).read_bytes() != FILES[name]] == []
+        return bool(self.proxy.requests("GetObject"))
+
+    def cache(self, directory, *flags):
+        with self.mounted(*flags) as mount:
+            self.fetches(mount, directory)
+            self.account.cli("fs", "load", mount / directory)
+
+    def copy_state(self, name):
+        subprocess.run(["cp", "-a", self.state, self.account.home / name], check=True)
+
+    def put_back(self, name):
+        shutil.rmtree(self.state)
+        subprocess.run(["cp", "-a", self.account.home / name, self.state], check=True)
+
+    def assert_only_shared_files_stay_cached(self, directory):
+        with self.mounted() as mount:
+            self.fetches(mount, directory)
+            assert not self.fetches(mount, "kept")
+
+
+@pytest.fixture
+def home(tmp_path, bucket, proxy):
+    for name, data in FILES.items():
+        bucket.put(name, data)
+    with contextlib.closing(Account(tmp_path / "home", proxy.endpoint)) as account:
+        yield Home(account, f"s3://{bucket.name}", proxy)
+
+
+def test_a_copy_that_was_taken_while_mounted(home):
+    with home.mounted() as mount:
+        home.account.cli("fs", "load", mount / "kept")
+        home.copy_state("older")
+        home.account.cli("fs", "load", mount / "alice")
+    home.put_back("older")
+    home.assert_only_shared_files_stay_cached("bob")
+
+
+def test_the_older_state_is_used_with_another_cache_first(home):
+    home.cache("kept")
+    home.copy_state("older")
+    home.cache("alice")
+    home.put_back("older")
+    home.cache("bob", "--cache-dir", "elsewhere")
+    home.assert_only_shared_files_stay_cached("bob")
+
+
+def test_the_newer_state_is_put_back_after_the_older_one(home):
+    home.cache("kept")
+    home.copy_state("older")
+    home.cache("alice")
+    home.copy_state("newer")
+    home.put_back("older")
+    home.cache("bob")
+    home.put_back("newer")
+    home.assert_only_shared_files_stay_cached("alice")
+
+
+@pytest.mark.parametrize("is_upgraded_first", [True, False], ids=["after the upgrade", "before the upgrade"])
+def test_a_copy_of_the_previous_release_is_put_back(home, old_binary, is_upgraded_first):
+    with release(home.account, old_binary):
+        home.cache("kept")
+        home.copy_state("older")
+    with contextlib.nullcontext() if is_upgraded_first else release(home.account, old_binary):
+        home.cache("alice")
+    home.put_back("older")
+    home.assert_only_shared_files_stay_cached("bob")
+
+
+@pytest.mark.parametrize("binary", ["fifth_binary", "old_binary"])
+@pytest.mark.full
+def test_released_state_keeps_its_cache_and_gains_the_protection(home, request, binary):
+    with release(home.account, request.getfixturevalue(binary)):
+        home.cache("kept")
+    with home.mounted() as mount:
+        assert not home.fetches(mount, "kept")
+    # At a lower feature level, nothing would tell the two histories apart after this order of mounts.
+    home.copy_state("older")
+    home.cache("alice")
+    home.put_back("older")
+    home.cache("bob", "--cache-dir", "elsewhere")
+    home.assert_only_shared_files_stay_cached("bob")
