@@ -39,7 +39,7 @@ pub use objects::{ObjectKey, Opening};
 pub use restored_directory::MadeDirectory;
 pub use session::{Session, SessionId};
 pub use store_copy::CopyDirectives;
-pub use store_upload::{PartWriter, StoredPart};
+pub use store_upload::{HashedPart, PartWriter, StoredPart};
 pub use types::{Acl, AclAction, AclChange, AclEntry, AclScope, AclTag, Reason};
 
 use crate::{FileSystem, Freshness};

@@ -78,8 +78,19 @@ def test_refused_operations_and_documents(gateway, intact):
         ("BadDigest", "POST", "/data?delete", DELETE, WRONG_MD5),
         ("XAmzContentSHA256Mismatch", "POST", "/data?delete", DELETE, {}, "0" * 64),
         ("XAmzContentSHA256Mismatch", "PUT", "/data/d/k", b"new", {}, "0" * 64),
+        ("XAmzContentSHA256Mismatch", "PUT", "/data/d/k", b"", {}, "0" * 64),
+        ("XAmzContentSHA256Mismatch", "PUT", "/data/marker/", b"", {}, "0" * 64),
     ]:
         assert gateway.request(*request).code == code, request[:2]
+
+
+def test_a_presigned_request_must_match_its_payload_hash(gateway, intact):
+    url = gateway.client(signature_version="s3v4").generate_presigned_url(
+        "put_object", {"Bucket": "data", "Key": "d/k"}
+    )
+    headers = {"x-amz-content-sha256": hashlib.sha256(b"old").hexdigest()}
+    assert gateway.unsigned("PUT", url, b"old", headers).status == 200
+    assert gateway.unsigned("PUT", url, b"new", headers).code == "XAmzContentSHA256Mismatch"
 
 
 @pytest.mark.own_cluster

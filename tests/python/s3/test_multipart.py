@@ -16,7 +16,7 @@ from xml.etree import ElementTree
 import pytest
 
 from conftest import eventually, free_ports
-from s3.gateway import MIB, Endpoint, Upload, fails, listed, proxy_process, read
+from s3.gateway import MIB, Endpoint, Response, Upload, fails, listed, proxy_process, read
 from stores.cluster import store_flags
 
 pytestmark = pytest.mark.shared_cluster
@@ -117,7 +117,10 @@ def test_parts_reach_the_store_as_they_arrive_and_need_no_cache_space(start_clus
     s3 = connect(start_cluster(SMALL_CACHE)).client()
     upload = Upload(s3, "k", Tagging="a=b%20c%3D", ContentType="text/x").put(1, PART * 2).put(2, PART[::-1])
     upload.put(3, b"")
-    assert [request.request_bytes for request in proxy.requests("UploadPart")] == [10 * MIB, 5 * MIB, 0]
+    sent = [
+        part.headers.get("x-amz-decoded-content-length", part.request_bytes) for part in proxy.requests("UploadPart")
+    ]
+    assert list(map(int, sent)) == [10 * MIB, 5 * MIB, 0]
     proxy.clear()
     upload.complete()
     assert sum(request.request_bytes for request in proxy.requests()) < 1000 and len(proxy.requests()) <= 5
@@ -138,6 +141,25 @@ def test_the_completed_object_is_cached_from_the_chosen_parts(start_cluster, con
     assert read(s3, "k", Range="bytes=-9") == content[-9:] and read(s3, "k") == content
     assert proxy.requests("GetObject") == []
     eventually(lambda: used_bytes(cluster) == len(content), 60, "only the object to be cached")
+
+
+@pytest.mark.own_cluster
+def test_unequal_repeated_omitted_and_reordered_parts_over_two_gateways(cluster, gateway, bucket, proxy):
+    parts = {2: PART + b"odd", 5: PART[::-1] + PART[:70_001], 9: b"end"}
+    content = b"".join(parts.values())
+    with proxy_process(cluster, cluster.address) as (_, port):
+        clients = [gateway.client(), dataclasses.replace(gateway, port=port).client()]
+        upload = Upload(clients[0], "k")
+        sent = [(9, parts[9]), (5, PART), (3, b"omitted"), (2, b"replaced"), (5, parts[5]), (2, parts[2])]
+        for index, (number, data) in enumerate(sent):
+            upload.client = clients[index % 3 % 2]
+            assert upload.put(number, data).parts[number] == f'"{hashlib.md5(data).hexdigest()}"'
+        upload.client = clients[1]
+        upload.complete(*parts)
+        assert [read(client, "k") for client in clients] == [content, content]
+        eventually(lambda: used_bytes(cluster) == len(content), 60, "only the object to be cached")
+    assert bucket.get("k") == content
+    assert len(proxy.requests("UploadPart")) == len(sent) and proxy.requests("GetObject") == []
 
 
 @pytest.mark.own_cluster
@@ -184,6 +206,8 @@ def test_a_rejected_part_does_not_replace_the_earlier_one(s3, gateway, bucket):
         s3.upload_part(**upload.at, PartNumber=1, Body=PART[::-1], ChecksumCRC32="AAAAAA==")
     request = gateway.sign("PUT", f"/data/k?partNumber=1&uploadId={upload.at['UploadId']}", PART[::-1])
     gateway.connect(request[:-1]).close()
+    with gateway.connect(request[:-1] + bytes([request[-1] ^ 1])) as connection:
+        assert Response.read(connection).code == "XAmzContentSHA256Mismatch"
     upload.complete()
     assert read(s3, "k") == bucket.get("k") == PART
 

@@ -141,7 +141,8 @@ impl Hasher {
 
 /// Computes the ETag and the checksum of a body.
 pub(crate) struct Digests {
-    md5: Md5,
+    /// `None` if the under store computes it.
+    md5: Option<Md5>,
     expected_md5: Option<Vec<u8>>,
     checksum: Hasher,
 }
@@ -154,17 +155,25 @@ impl Digests {
             md5.ok_or_else(|| s3_error!(InvalidDigest, "Content-MD5 must be 16 bytes in Base64"))
         };
         let expected_md5 = call.header("content-md5").map(decode).transpose()?;
-        Ok(Digests { md5: Md5::new(), expected_md5, checksum: Hasher::new(choose_algorithm(call, required)?) })
+        Ok(Digests { md5: Some(Md5::new()), expected_md5, checksum: Hasher::new(choose_algorithm(call, required)?) })
+    }
+
+    /// Leaves the receipt's ETag empty, unless the request has an MD5 to verify. Returns whether it does so.
+    pub fn omit_md5(&mut self) -> bool {
+        self.md5.take_if(|_| self.expected_md5.is_none()).is_some()
     }
 
     pub fn update(&mut self, data: &[u8]) {
-        self.md5.update(data);
+        if let Some(md5) = &mut self.md5 {
+            md5.update(data);
+        }
         self.checksum.update(data);
     }
 
     /// Errors: `BadDigest` if the request states a different MD5 or checksum.
     pub fn finish(self, call: &Call) -> S3Result<Receipt> {
-        let (md5, checksum) = (self.md5.finalize(), self.checksum.finish());
+        let md5 = self.md5.map(|md5| md5.finalize().to_vec()).unwrap_or_default();
+        let checksum = self.checksum.finish();
         if self.expected_md5.is_some_and(|expected| expected != md5) {
             return Err(mismatch("Content-MD5"));
         }

@@ -70,11 +70,18 @@ impl Upload {
                 return Sink::new(draft, Tags::default()).store(call, content, digests).await;
             }
             let mut writer = draft.write_part(&self.directory, number.unsigned_abs(), length).await.map_err(to_s3)?;
+            let omits_md5 = writer.may_omit_md5() && digests.omit_md5();
             while let Some(chunk) = content.try_next().await? {
                 digests.update(&chunk);
                 writer.write(&chunk).await.map_err(to_s3)?;
             }
-            let (receipt, mut md5) = (digests.finish(call)?, [0; 16]);
+            let receipt = digests.finish(call)?;
+            if omits_md5 {
+                let part = writer.finish_without_md5().await.map_err(to_s3)?;
+                let receipt = Receipt { etag: hex::encode(&part.md5), ..receipt };
+                return commit_stored(call, draft, part.stored, receipt).await;
+            }
+            let mut md5 = [0; 16];
             hex::decode_to_slice(&receipt.etag, &mut md5).expect("the ETag of a body is its MD5");
             commit_stored(call, draft, writer.finish(md5).await.map_err(to_s3)?, receipt).await
         };

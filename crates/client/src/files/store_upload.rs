@@ -34,6 +34,16 @@ pub struct StoredPart {
     pub crc32c: Option<u32>,
 }
 
+/// A stored part whose MD5 the sender has not computed.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct HashedPart {
+    /// The part, as for a completion.
+    pub stored: StoredPart,
+    /// The MD5 of its content.
+    pub md5: Bytes,
+}
+
 /// A part being sent. Dropping it leaves the upload unchanged.
 pub struct PartWriter {
     transfer: Transfer,
@@ -109,7 +119,7 @@ impl Draft {
             let part = CopyPart { number, source: source.file.to_wire(), offset: range.start, length };
             let opened = self.open_for_upload(directory, Some(Kind::CopyPart(part))).await;
             let Some(transfer) = unless_unimplemented(opened)? else { return Ok(None) };
-            let etag = transfer.finish(Bytes::new()).await?;
+            let etag = transfer.finish(Bytes::new()).await?.etag;
             Ok(Some(StoredPart { number, file: self.file(), length, etag, crc32c: None }))
         })
     }
@@ -178,13 +188,28 @@ impl PartWriter {
     }
 
     /// Completes the part, which replaces an earlier one with its number. The store verifies that it has this MD5.
-    pub fn finish(mut self, md5: [u8; 16]) -> BoxFuture<'static, Result<StoredPart>> {
+    pub fn finish(self, md5: [u8; 16]) -> BoxFuture<'static, Result<StoredPart>> {
+        Box::pin(async move { Ok(self.complete(Bytes::copy_from_slice(&md5)).await?.stored) })
+    }
+
+    /// Returns whether the store verifies a CRC and computes the MD5, which allows [`PartWriter::finish_without_md5`].
+    pub fn may_omit_md5(&self) -> bool {
+        self.transfer.may_omit_md5
+    }
+
+    /// Like [`PartWriter::finish`], but returns the MD5. Fails unless [`PartWriter::may_omit_md5`] is true.
+    pub fn finish_without_md5(self) -> BoxFuture<'static, Result<HashedPart>> {
+        self.complete(Bytes::new())
+    }
+
+    fn complete(mut self, md5: Bytes) -> BoxFuture<'static, Result<HashedPart>> {
         Box::pin(async move {
             if !self.buffer.is_empty() {
                 self.send_buffer().await?;
             }
-            let etag = self.transfer.finish(Bytes::copy_from_slice(&md5)).await?;
-            Ok(StoredPart { etag, crc32c: Some(self.crc32c), ..self.part })
+            let response = self.transfer.finish(md5).await?;
+            let stored = StoredPart { etag: response.etag, crc32c: Some(self.crc32c), ..self.part };
+            Ok(HashedPart { stored, md5: response.md5 })
         })
     }
 

@@ -24,7 +24,12 @@ const UNANSWERED_MAX: usize = 4;
 const WORKERS_MAX: usize = 16;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
-type Streams = (mpsc::Sender<TransferRequest>, Streaming<TransferResponse>);
+/// A call whose `open` step the worker has accepted.
+struct Opened {
+    requests: mpsc::Sender<TransferRequest>,
+    responses: Streaming<TransferResponse>,
+    may_omit_md5: bool,
+}
 
 /// An open transfer. Dropping it before [`Transfer::finish`] changes no object.
 pub(crate) struct Transfer {
@@ -35,6 +40,8 @@ pub(crate) struct Transfer {
     requests: mpsc::Sender<TransferRequest>,
     responses: Streaming<TransferResponse>,
     unanswered: usize,
+    /// The worker finishes this part without being told its MD5.
+    pub may_omit_md5: bool,
     /// Dropped when the worker has ended the stream.
     ended: Option<oneshot::Sender<()>>,
 }
@@ -88,7 +95,7 @@ impl Transfer {
                     let fs = fs.clone();
                     let subject = subject.to_owned();
                     let worker = worker.clone();
-                    return Ok(streams.map(|(requests, responses)| Transfer {
+                    return Ok(streams.map(|Opened { requests, responses, may_omit_md5 }| Transfer {
                         fs,
                         subject,
                         worker,
@@ -96,6 +103,7 @@ impl Transfer {
                         requests,
                         responses,
                         unanswered: 0,
+                        may_omit_md5,
                         ended: None,
                     }));
                 }
@@ -129,8 +137,8 @@ impl Transfer {
         Ok(crc32c)
     }
 
-    /// Completes the transfer, and returns the store's ETag if it is a part.
-    pub async fn finish(mut self, md5: Bytes) -> Result<String> {
+    /// Completes the transfer, and returns the response, which describes a part.
+    pub async fn finish(mut self, md5: Bytes) -> Result<TransferResponse> {
         let response = self.request(Step::Finish(FinishTransfer { md5 }), 0).await?;
         if let Some(ended) = self.ended.take() {
             tokio::spawn(async move {
@@ -138,7 +146,7 @@ impl Transfer {
                 drop(ended);
             });
         }
-        Ok(response.etag)
+        Ok(response)
     }
 
     /// Sends a request, and waits until at most `unanswered` lack a response. Returns the last response that it read.
@@ -167,15 +175,15 @@ fn is_broken(status: &Status) -> bool {
 }
 
 /// Sends the `open` step and waits for its response. Returns `None` if the worker lacks the call.
-async fn start(service: Service, open: &OpenTransfer) -> std::result::Result<Option<Streams>, Status> {
+async fn start(service: Service, open: &OpenTransfer) -> std::result::Result<Option<Opened>, Status> {
     let (requests, queued) = mpsc::channel(UNANSWERED_MAX);
     requests.try_send(TransferRequest { step: Some(Step::Open(open.clone())) }).expect("the channel is empty");
     let mut responses = match WorkerAdminClient::new(service).transfer(ReceiverStream::new(queued)).await {
         Err(status) if link::kind_of(&status) == ErrorKind::Unimplemented => return Ok(None),
         response => response?.into_inner(),
     };
-    next(&mut responses).await?;
-    Ok(Some((requests, responses)))
+    let may_omit_md5 = next(&mut responses).await?.may_omit_md5;
+    Ok(Some(Opened { requests, responses, may_omit_md5 }))
 }
 
 async fn next(responses: &mut Streaming<TransferResponse>) -> std::result::Result<TransferResponse, Status> {

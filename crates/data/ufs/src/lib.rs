@@ -55,8 +55,8 @@ pub use memory::MemoryStore;
 #[cfg(feature = "test-support")]
 pub use object::{Body, Chunks, Transport};
 pub use object::{
-    BucketOptions, CopyDefects, CopyDirectives, CosOptions, Credential, Fallback, ObjectStore, PART_BYTES_MIN,
-    PartWriter, Preview, RelayedUpload, S3Options, STANDARD_CLASS, STORAGE_CLASS_HEADER, clock_problem,
+    BucketOptions, ConfirmedPart, CopyDefects, CopyDirectives, CosOptions, Credential, Fallback, ObjectStore,
+    PART_BYTES_MIN, PartWriter, Preview, RelayedUpload, S3Options, STANDARD_CLASS, STORAGE_CLASS_HEADER, clock_problem,
     encryption_algorithm, new_object_class,
 };
 pub use open::open;

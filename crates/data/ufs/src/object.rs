@@ -76,7 +76,7 @@ pub use options::{BucketOptions, encryption_algorithm, new_object_class};
 pub use preview::Preview;
 pub use probe::CopyDefects;
 use provider::{Protocol, Provider};
-pub use relay::{PartWriter, RelayedUpload};
+pub use relay::{ConfirmedPart, PartWriter, RelayedUpload};
 pub use s3::{Credential, S3Options};
 use scan::Depth;
 use std::collections::BTreeMap;

@@ -3,9 +3,10 @@
 //! The caller keeps the upload's id. Nothing here aborts the upload, not even a failed completion; see
 //! [`crate::UnderStore::abort_upload`].
 
+mod chunked;
 mod part_writer;
 
-pub use part_writer::PartWriter;
+pub use part_writer::{ConfirmedPart, PartWriter};
 pub(super) use part_writer::{LiveBody, PartEtags};
 
 use super::multipart::{Multipart, Receipt, Target};

@@ -13,7 +13,7 @@ use rpc::Checksums;
 use std::sync::Arc;
 use tier::Class;
 use types::{MountId, Principal, RateKind};
-use ufs::{Key, PartWriter, UfsError};
+use ufs::{ConfirmedPart, Key, PartWriter, UfsError};
 
 pub(super) struct PartWrite {
     writes: Arc<Writes>,
@@ -61,15 +61,19 @@ impl PartWrite {
         Ok(())
     }
 
-    /// Returns the store's ETag for the part. Not cancel-safe: run it in its own task.
-    pub async fn finish(self, md5: [u8; 16]) -> Result<String, WorkerError> {
-        let etag = self.writer.finish(md5).await.map_err(|error| store_error(&self.key, error))?;
+    pub fn may_omit_md5(&self) -> bool {
+        self.writer.may_omit_md5()
+    }
+
+    /// Not cancel-safe: run it in its own task.
+    pub async fn finish(self, md5: Option<[u8; 16]>) -> Result<ConfirmedPart, WorkerError> {
+        let confirmed = self.writer.confirm(md5).await.map_err(|error| store_error(&self.key, error))?;
         if let Some(block) = self.cache.and_then(|cache| cache.block)
             && let Err(error) = block.commit().await
         {
             log_uncached(&self.key, &error);
         }
-        Ok(etag)
+        Ok(confirmed)
     }
 }
 

@@ -38,6 +38,8 @@ enum State {
 pub struct Finished {
     /// The store's ETag for a part.
     pub etag: String,
+    /// The MD5 of a part that was written.
+    pub md5: Bytes,
     /// Caches a completed object. Reads of it wait for this future, so run it at once.
     pub assembly: Option<BoxFuture<'static, ()>>,
 }
@@ -80,6 +82,11 @@ impl Transfer {
         }))
     }
 
+    /// Returns whether this is a part that can be finished without its MD5.
+    pub fn may_omit_md5(&self) -> bool {
+        matches!(&self.0, State::Part(part) if part.may_omit_md5())
+    }
+
     /// Appends `data`, which has these `checksums`, to a part.
     pub async fn append(&mut self, data: Bytes, checksums: Checksums) -> Result<(), WorkerError> {
         match &mut self.0 {
@@ -97,15 +104,17 @@ impl Transfer {
         match self.0 {
             State::Probe => Ok(Finished::default()),
             State::Part(part) => {
-                let md5 = md5.try_into().map_err(|_| WorkerError::Invalid("an MD5 has 16 bytes".into()))?;
-                Ok(Finished { etag: part.finish(md5).await?, assembly: None })
+                let md5 = (!md5.is_empty()).then(|| <[u8; 16]>::try_from(md5)).transpose();
+                let md5 = md5.map_err(|_| WorkerError::Invalid("an MD5 has 16 bytes".into()))?;
+                let confirmed = part.finish(md5).await?;
+                Ok(Finished { etag: confirmed.etag, md5: Bytes::copy_from_slice(&confirmed.md5), assembly: None })
             }
-            State::CopiedPart { etag } => Ok(Finished { etag, assembly: None }),
+            State::CopiedPart { etag } => Ok(Finished { etag, ..Finished::default() }),
             State::Completion(write, parts) => {
                 let (writes, caller) = (Arc::clone(&write.writes), write.renewal.caller.clone());
                 let draft = write.file.container;
                 write.commit().await?;
-                Ok(Finished { etag: String::new(), assembly: assembly::start(writes, caller, draft, parts).await })
+                Ok(Finished { assembly: assembly::start(writes, caller, draft, parts).await, ..Finished::default() })
             }
             State::Copy(write) => write.commit().await.map(|_| Finished::default()),
         }

@@ -54,8 +54,9 @@ async fn receive(
     let Step::Open(open) = next_step(&mut requests).await? else { return Err(out_of_order()) };
     let meter = cross_zone.meter(&open.zone);
     let mut transfer = Transfer::open(writes, caller, open).await?;
+    let may_omit_md5 = transfer.may_omit_md5();
     loop {
-        responses.send(Ok(TransferResponse::default())).await.ok();
+        responses.send(Ok(TransferResponse { may_omit_md5, ..TransferResponse::default() })).await.ok();
         match next_step(&mut requests).await? {
             Step::Open(_) => return Err(out_of_order()),
             Step::Data(chunk) => {
@@ -86,7 +87,8 @@ async fn next_step(requests: &mut Streaming<TransferRequest>) -> Result<Step, Wo
 async fn finish(transfer: Transfer, md5: Bytes, responses: Responses) {
     match transfer.finish(&md5).await {
         Ok(finished) => {
-            responses.send(Ok(TransferResponse { etag: finished.etag })).await.ok();
+            let response = TransferResponse { etag: finished.etag, md5: finished.md5, may_omit_md5: false };
+            responses.send(Ok(response)).await.ok();
             if let Some(assembly) = finished.assembly {
                 assembly.await;
             }
