@@ -177,3 +177,36 @@ pub(crate) fn store_options(status: &FileStatus, index: usize, populates_cache: 
         ..OpenUfsBlockOptions::default()
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{BlockStatus, ClientConfig};
+    use proto::grpc::file::FileInfo;
+    use types::ContainerId;
+
+    /// Returns whether the first two reads of a persisted file ask for a lease.
+    fn asks_for_leases(length: u64, cached_percent: u8) -> [bool; 2] {
+        let block = ContainerId(7).block(0).expect("a small index");
+        let info = FileInfo { file_id: Some((8 << 24) - 1), path: Some("/file".to_owned()), ..FileInfo::default() };
+        let status = FileStatus {
+            length,
+            cached_percent,
+            completed: true,
+            persistence: PersistenceState::Persisted,
+            blocks: vec![BlockStatus { block, offset: 0, length, locations: Vec::new() }],
+            ..FileStatus::from_wire(info).expect("a valid status")
+        };
+        let fs =
+            FileSystem::lazy(ClientConfig { masters: vec![("127.0.0.1".to_owned(), 0)], ..ClientConfig::default() });
+        let file = fs.open_generation(status).expect("a readable file");
+        [(); 2].map(|()| file.read_spec(BlockRange { index: 0, block, offset: 0, length }, false).may_lease)
+    }
+
+    #[tokio::test]
+    async fn only_the_first_read_of_a_small_uncached_file_skips_the_lease() {
+        assert_eq!(asks_for_leases(256 << 10, 0), [false, true]);
+        assert_eq!(asks_for_leases(256 << 10, 100), [true, true]);
+        assert_eq!(asks_for_leases(SMALL_MISS_BYTES_MAX + 1, 0), [true, true]);
+    }
+}

@@ -42,10 +42,10 @@ async fn short_circuit_reads_are_verified_and_do_not_need_the_worker() {
     assert_eq!(count("damaged_pieces_total"), 1);
 
     // The block is soon fully cached again, and can then be leased again.
-    let before = count("lent_blocks_total");
     eventually_async(TIMEOUT, || async {
+        let before = count("read_bytes_total");
         assert!(read_all(&fs, &path("/file")).await.expect("read") == content);
-        count("lent_blocks_total") > before
+        count("read_bytes_total") == before
     })
     .await;
     let reader = fs.open(&path("/file")).await.expect("opened");

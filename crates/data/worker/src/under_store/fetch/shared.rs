@@ -36,7 +36,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use ufs::{Priority, PriorityCell};
 
-/// Maximum size of a chunk. The first chunk has one piece, to minimize the time to the first byte.
+/// Maximum size of a chunk. The first chunk of a large object has one piece, to minimize the time to the first byte.
 const CHUNK_PIECES_MAX: u32 = 4;
 /// Maximum pieces that a fetch holds in memory for a reader that consumes nothing.
 pub const UNREAD_PIECES_MAX: u32 = budget::UNCACHED_AHEAD_PIECES + CHUNK_PIECES_MAX;
