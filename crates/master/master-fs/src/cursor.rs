@@ -3,7 +3,7 @@
 
 use super::FileSystem;
 use super::objects::if_present;
-use crate::freshness::{Bound, Covered, Demand, Freshness, ListPlan, Omitted, PAGE_KEYS, just_before};
+use crate::freshness::{Bound, Covered, Demand, Freshness, ListPlan, Omitted, PAGE_KEYS, Prefix, just_before};
 use crate::waits::Wait;
 use master_shared::error::Error;
 use master_shared::level::{KeyedEntry, Level, Order, overtaking_prefixes};
@@ -181,6 +181,18 @@ impl<'a> Cursor<'a> {
         Ok(if_present(self.enter(path, key).await)?.is_some())
     }
 
+    /// Like [`Cursor::try_enter`], for the directory in which the walk starts. It may be unknown.
+    pub async fn try_start_in(&mut self, path: &GfsPath, key: &str) -> Result<bool, Error> {
+        if key == self.prefix && self.after.is_empty() {
+            let is_recursive = self.order == Order::KeysRecursive;
+            let load = self.fs.load_first_page(self.principal, path, is_recursive, self.needed_keys(), self.demand);
+            if Box::pin(load).await? == Prefix::Missing {
+                return Ok(false);
+            }
+        }
+        self.try_enter(path, key).await
+    }
+
     /// Returns the next entry that is not hidden. A recursive walk returns a directory before its entries.
     pub async fn next(&mut self) -> Result<Option<KeyedEntry>, Error> {
         while !self.has_paused
@@ -283,7 +295,7 @@ impl<'a> Cursor<'a> {
         }
         // Keys beyond those that the caller needs are wasted if no later call may use them.
         let is_for_this_call = open.bound.since == Some(self.demand.began);
-        let limit = if is_for_this_call { PAGE_KEYS.min(2 * self.expected_entries + 16) } else { PAGE_KEYS };
+        let limit = if is_for_this_call { self.needed_keys() } else { PAGE_KEYS };
         let limit = if self.order == Order::Names { PAGE_KEYS } else { limit };
         let plan = ListPlan { bound: open.bound, limit, tree: self.tree.as_ref(), may_list_ahead: !is_for_this_call };
         let started = self.fs.shared().clock.monotonic();
@@ -307,6 +319,11 @@ impl<'a> Cursor<'a> {
         let (directory, prefix) = (self.fs.known_directory(&path).await?, self.name_prefix(&open.key));
         open.level = Level::open(directory, self.order, prefix, &open.position);
         Ok(())
+    }
+
+    /// Returns the size of a page of the store that probably holds the entries that the caller expects.
+    fn needed_keys(&self) -> usize {
+        PAGE_KEYS.min(2 * self.expected_entries + 16)
     }
 
     /// Returns the freshness bound for a directory. A later page of a listing in name order accepts the store listing

@@ -187,7 +187,7 @@ impl FileSystem {
         let path =
             GfsPath::parse(&format!("{root}/{key}")).ok().filter(|path| path.below(root) == key.strip_suffix('/'));
         if let Some(path) = path.filter(|path| !is_passed && path != root)
-            && cursor.try_enter(&path, key).await?
+            && cursor.try_start_in(&path, key).await?
         {
             if key != query.prefix || key <= query.after {
                 return Ok(None);

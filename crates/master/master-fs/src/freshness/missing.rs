@@ -15,7 +15,7 @@ use futures::future::BoxFuture;
 use master_shared::error::Error;
 use meta::{Caller, Intent, Resolved, ResolvedInode, Status};
 use std::time::Duration;
-use types::GfsPath;
+use types::{GfsPath, Monotonic};
 
 /// The evidence that a caller accepts for a name being absent from the store.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -108,27 +108,35 @@ impl FileSystem {
             } else {
                 self.find_in_core(path, resolved).await?;
             }
-            match self.handle.read(|read| meta::resolve(read, &Caller::system(), path)).await? {
-                Ok(found) if found.missing.is_empty() => {
-                    let mut loaded = found.spots.iter().skip(resolved.spots.len());
-                    loaded
-                        .by_ref()
-                        .for_each(|loaded_inode| self.checks.record_check(loaded_inode.inode.id, requested_at));
-                    // A listing pays only if reads follow, so successful lookups must earn each further page.
-                    self.checks.neighbours.lock().record_hit(resolved.last().inode.id);
-                }
-                // Record the absence only if the directory dropped no name meanwhile. The store is not queried for a
-                // name that GooseFS is changing there, and a loaded entry may already have expired.
-                Ok(missing)
-                    if missing.last().inode.extension().dropped_name
-                        == resolved.last().inode.extension().dropped_name =>
-                {
-                    self.checks.record_missing(resolved.mount.id, path, requested_at);
-                }
-                Ok(_) | Err(_) => {}
-            }
-            Ok(())
+            self.record_lookup(path, resolved, requested_at).await
         })
+    }
+
+    /// Records the time of a lookup whose result has been applied. `resolved` is the part of `path` that was known
+    /// before.
+    pub(super) async fn record_lookup(
+        &self,
+        path: &GfsPath,
+        resolved: &Resolved,
+        requested_at: Monotonic,
+    ) -> Result<(), Error> {
+        match self.handle.read(|read| meta::resolve(read, &Caller::system(), path)).await? {
+            Ok(found) if found.missing.is_empty() => {
+                let mut loaded = found.spots.iter().skip(resolved.spots.len());
+                loaded.by_ref().for_each(|loaded_inode| self.checks.record_check(loaded_inode.inode.id, requested_at));
+                // A listing pays only if reads follow, so successful lookups must earn each further page.
+                self.checks.neighbours.lock().record_hit(resolved.last().inode.id);
+            }
+            // Record the absence only if the directory dropped no name meanwhile. The store is not queried for a
+            // name that GooseFS is changing there, and a loaded entry may already have expired.
+            Ok(missing)
+                if missing.last().inode.extension().dropped_name == resolved.last().inode.extension().dropped_name =>
+            {
+                self.checks.record_missing(resolved.mount.id, path, requested_at);
+            }
+            Ok(_) | Err(_) => {}
+        }
+        Ok(())
     }
 
     /// Waits while a directory above `path` is being moved or changed in the store, which leaves its content unknown.
@@ -149,7 +157,12 @@ impl FileSystem {
     }
 
     /// Returns whether a listing of the deepest known directory has made a lookup unnecessary.
-    async fn find_by_page(&self, resolved: &Resolved, demand: Demand, absence: Absence) -> Result<bool, Error> {
+    pub(super) async fn find_by_page(
+        &self,
+        resolved: &Resolved,
+        demand: Demand,
+        absence: Absence,
+    ) -> Result<bool, Error> {
         let name = &resolved.missing[0];
         let path = resolved.last().path.child(name);
         let directory = Status::of(resolved.clone());

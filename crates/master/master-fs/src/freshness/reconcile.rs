@@ -38,7 +38,7 @@ pub(super) enum Prior<'a> {
     None,
     /// The name is probably missing. See [`UnderStore::stat_unlisted`].
     Unlisted,
-    /// The store has described this file, in response to a request that was sent after `seen` was applied.
+    /// The store has described this file or directory, in response to a request that was sent after `seen` was applied.
     Found {
         info: &'a ObjectInfo,
         seen: LogIndex,
@@ -238,7 +238,7 @@ impl Reconciler {
             };
         let Some(key) = self.key(&path).filter(|key| !key.is_root()) else { return Ok(Vec::new()) };
         let found = match prior {
-            Prior::Found { info, .. } if info.key == key => Some(info.clone()),
+            Prior::Found { info, .. } if info.key.to_file() == key => Some(info.clone()),
             Prior::Unlisted => self.fs.stores.stat_unlisted(self.mount.id, &key).await?,
             Prior::Found { .. } | Prior::None => self.fs.stores.stat(self.mount.id, &key).await?,
         };
