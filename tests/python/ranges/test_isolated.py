@@ -105,6 +105,17 @@ def test_an_isolated_range_through_the_gateway(s3, check):
     check(lambda offset, length: zlib.crc32(get_range(s3, "large", offset, length)))
 
 
+@pytest.mark.parametrize(
+    "length, is_widened",
+    [(64 * KIB + 1, False), (32 * KIB + 1, False), (8, True), (32 * KIB - 1, True), (64 * KIB, True)],
+)
+def test_a_read_of_a_whole_footer_is_not_widened(s3, data, proxy, sent_bytes, length, is_widened):
+    """The last case starts at a page, as the reads of a mount do."""
+    assert get_range(s3, "large", LENGTH - length, length) == data[-length:]
+    assert len(proxy.requests("GetObject")) == 1
+    assert (sent_bytes() > length + 64 * KIB) == is_widened
+
+
 def test_an_isolated_range_through_the_python_package(package, check):
     def after_seek(offset, length):
         with package.open("/data/large") as file:

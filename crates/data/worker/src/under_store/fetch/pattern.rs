@@ -43,6 +43,10 @@ pub const MISS_PIECES: u32 = 16;
 pub const ISOLATED_PIECES: u32 = 12;
 /// It is also widened to at most 1/N of its file, because a smaller file has a smaller footer and smaller columns.
 const ISOLATED_FILE_SHARE: u64 = 32;
+/// A read of this many last bytes of a file is meant to hold the whole footer. A shorter one only finds its length.
+const FOOTER_BYTES_MIN: u64 = 32 << 10;
+/// The unit in which the kernel reads from a mount.
+const PAGE_BYTES: u64 = 4 << 10;
 
 /// The size of a file and of its blocks, in bytes.
 #[derive(Clone, Copy)]
@@ -242,6 +246,12 @@ impl FileLayout {
         // A small object that arrives in one response is verified against the store's checksum.
         if self.length <= u64::from(MISS_PIECES) * PIECE_BYTES {
             return MISS_PIECES;
+        }
+        // The bytes before a footer arrive first, so its reader would wait for them. On a mount, the kernel chooses the
+        // size of a read, which then says nothing about the footer.
+        let is_footer = read.end == self.length && read.end - read.start >= FOOTER_BYTES_MIN;
+        if is_footer && !read.start.is_multiple_of(PAGE_BYTES) {
+            return 1;
         }
         let bytes = read.end - read.start + u64::from(ISOLATED_PIECES) * PIECE_BYTES;
         // A scan usually begins at the start.
