@@ -136,6 +136,13 @@ prepare_tool() {
         unavailable "installing DuckDB needs micromamba on PATH"
       printf '%s\n' "$prefix/bin/python"
       ;;
+    icechunk)
+      # Icechunk 2 needs a later Python than the tests do.
+      prefix=$(conda_prefix python 3.12) || unavailable "installing Icechunk needs micromamba on PATH"
+      pins=tests/python/requirements/icechunk.txt
+      venv=$(PATH=$prefix/bin:$PATH && python_environment "icechunk-$(cksum <"$pins" | cut -d' ' -f1)" -r "$pins") || exit
+      printf '%s\n' "$venv/bin/python"
+      ;;
     actionlint | helm | rclone | seaweedfs)
       command -v "$(conda_tool "$1")" || unavailable "$1 is not installed; put micromamba on PATH, or set $(tool_variable "$1")"
       ;;
@@ -167,7 +174,7 @@ prepare_tool() {
       unknown=$1
       shift
       die "there is no prerequisite named '$unknown'; choose azurite, chromium, duckdb, fio, helm, kubernetes, prometheus, promtool," \
-        "actionlint, wheel-tools, rclone, s3fs, ceph, seaweedfs, csi-provisioner, csi-sanity," "$@"
+        "actionlint, icechunk, wheel-tools, rclone, s3fs, ceph, seaweedfs, csi-provisioner, csi-sanity," "$@"
       ;;
   esac
 }

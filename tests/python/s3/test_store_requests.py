@@ -39,6 +39,24 @@ def test_a_missing_key_costs_one_get(s3, bucket, proxy, is_listed):
     assert counts(proxy) == {"GetObject": 15}
 
 
+def test_a_cold_download_sends_one_head(s3, bucket, proxy, tmp_path):
+    bucket.put("unlisted/f", b"data", ContentType="text/plain")
+    s3.download_file("data", "unlisted/f", tmp_path / "f")
+    assert (tmp_path / "f").read_bytes() == b"data"
+    assert counts(proxy) == {"HeadObject": 1, "GetObject": 1}
+    assert s3.head_object(Bucket="data", Key="unlisted/f")["ContentType"] == "text/plain"
+
+
+def test_a_missing_key_in_an_unlisted_directory_costs_one_head(gateway, bucket, proxy):
+    for headers in [{"Range": "bytes=-8"}, {"If-None-Match": '"etag"'}]:
+        assert gateway.request("GET", "/data/unlisted/f", headers=headers).status == 404
+        assert counts(proxy) == {"HeadObject": 1}, headers
+    assert gateway.request("HEAD", "/data/unlisted/f").status == 404
+    assert counts(proxy) == {"HeadObject": 1}
+    bucket.put("unlisted/f")
+    assert gateway.request("HEAD", "/data/unlisted/f").status == 200
+
+
 def test_a_missing_key_hides_no_later_object_and_no_directory(cluster, s3, bucket):
     bucket.put_many({"known/f": b"1", "unknown/f": b"2"})
     assert read(s3, "known/f") == b"1"
