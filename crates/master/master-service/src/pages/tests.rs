@@ -92,7 +92,7 @@ fn mount(inputs: &mut Inputs) -> &mut Mount {
 
 fn acl(scope: AclScope) -> Acl {
     let tags = [AclTag::Owner, AclTag::User("ann".into()), AclTag::OwningGroup, AclTag::Mask, AclTag::Other];
-    Acl::from_entries(tags.map(|tag| AclEntry { scope, tag, right: Right::READ, conditional_execute: false }).into())
+    Acl::from_entries(tags.map(|tag| AclEntry::new(scope, tag, Right::READ)).into())
 }
 
 /// Returns the inputs of a file that was loaded from a bucket, after `change`.
