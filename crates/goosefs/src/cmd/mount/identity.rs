@@ -141,7 +141,8 @@ mod tests {
             ("AWS_ACCESS_KEY_ID=a fs.s3a.access.key=b fs.s3a.secret.key=s fs.s3a.session.token=t", profile("default")),
             ("AWS_ACCESS_KEY_ID=a goosefs.underfs.s3.anonymous=true", Credentials::None),
         ] {
-            assert_eq!(credentials("s3://bucket", words), expected, "{words}");
+            let words = format!("goosefs.underfs.s3.region=us-east-1 {words}");
+            assert_eq!(credentials("s3://bucket", &words), expected, "{words}");
         }
         assert_eq!(credentials("file:///data", "AWS_ACCESS_KEY_ID=a"), Credentials::None);
     }
