@@ -82,3 +82,32 @@ async fn bytes_that_are_sent_again_stop_the_silence_from_growing_but_do_not_end_
     repetition.record_sent(1);
     assert_eq!(flow.silence(), Some(Duration::ZERO));
 }
+
+#[tokio::test(start_paused = true)]
+async fn parts_overflow_only_as_far_as_a_trial_or_a_gain_has_widened_the_flow() {
+    let flow = Flow::new(Widths { initial: 64, min: 4 });
+    let overflow = || std::iter::from_fn(|| flow.try_overflow()).collect::<Vec<_>>();
+    // Reports two seconds with these connections, which move the bytes of `useful` ones. The first sample settles.
+    let measure = |connections: u32, useful: u64| {
+        let state = &mut *flow.state.lock();
+        let duration = Duration::from_secs(1);
+        let was_limited = std::mem::take(&mut state.sample.was_limited);
+        let body_wait = duration * connections;
+        let sample = Sample { duration, bytes: useful << 22, body_wait, was_limited, ..Sample::default() };
+        state.controller.update(&Sample { was_limited: false, ..sample.clone() });
+        state.controller.update(&sample);
+    };
+    assert!(overflow().is_empty());
+    measure(23, 23);
+    let first_trial = overflow();
+    assert_eq!(first_trial.len(), 16);
+    measure(39, 39);
+    let second_trial = overflow();
+    assert_eq!(second_trial.len(), 32);
+
+    measure(71, 39);
+    assert!(overflow().is_empty());
+    assert!(!flow.state.lock().sample.was_limited, "the parts of the failed trial would start another");
+    drop((first_trial, second_trial));
+    assert_eq!(overflow().len(), 16);
+}

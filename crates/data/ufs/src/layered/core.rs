@@ -358,6 +358,8 @@ impl Core {
     fn record_failure(&self, cost: RequestCost, watch: &Watch, attempts: &mut Attempts, error: &UfsError) {
         let mut has_better_chance = false;
         if let Failure::TimedOut { after_ms } = error.failure() {
+            // A silent part must not keep the link from the others.
+            attempts.link = None;
             attempts.silence += Duration::from_millis(*after_ms);
             has_better_chance =
                 matches!(cost, RequestCost::Part(_)) && attempts.silence < self.options.transfer_timeout;

@@ -8,12 +8,11 @@ use super::limits::{Limits, RequestCost};
 use super::retry::Attempts;
 use super::{QUEUED_BYTES_MIN, UPLOAD_WIDTH_MIN};
 use crate::flow::Watch;
-use futures::future::Either;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard, Semaphore, SemaphorePermit};
+use tokio::sync::{RwLock, RwLockReadGuard, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep};
 
 /// How often a part is examined once it has been silent for an `attempt_timeout`.
@@ -32,7 +31,7 @@ pub(super) struct OpenParts {
     /// Narrows the parts that were delivered, but timed out.
     resends: Semaphore,
     /// Every attempt shares this, unless its part is sent alone.
-    link: RwLock<()>,
+    link: Arc<RwLock<()>>,
     /// Each attempt holds a clone until it begins.
     pub waiting: Arc<()>,
 }
@@ -40,7 +39,7 @@ pub(super) struct OpenParts {
 /// An attempt's place on the link.
 pub(super) struct Turn<'a> {
     _resend: Option<SemaphorePermit<'a>>,
-    _link: Either<RwLockReadGuard<'a, ()>, RwLockWriteGuard<'a, ()>>,
+    _link: Option<RwLockReadGuard<'a, ()>>,
 }
 
 #[derive(Default)]
@@ -72,7 +71,7 @@ impl Default for OpenParts {
         OpenParts {
             table: Mutex::default(),
             resends: Semaphore::new(UPLOAD_WIDTH_MIN),
-            link: RwLock::new(()),
+            link: Arc::default(),
             waiting: Arc::default(),
         }
     }
@@ -93,11 +92,14 @@ pub(super) async fn wait_for_turn<'a>(core: &'a Core, bytes: u64, attempts: &mut
     let has_timed_out_in_proxy = attempts.timeouts > 0 && attempts.sent_bytes >= bytes;
     let is_alone = attempts.resets >= RESETS_UNTIL_ALONE;
     let turn = async {
+        if is_alone {
+            if attempts.link.is_none() {
+                attempts.link = Some(Arc::clone(&parts.link).write_owned().await);
+            }
+            return Turn { _resend: None, _link: None };
+        }
         let resend = if has_timed_out_in_proxy { parts.resends.acquire().await.ok() } else { None };
-        let link = match is_alone {
-            true => Either::Right(parts.link.write().await),
-            false => Either::Left(parts.link.read().await),
-        };
+        let link = Some(parts.link.read().await);
         Turn { _resend: resend, _link: link }
     };
     let turn = tokio::select! {

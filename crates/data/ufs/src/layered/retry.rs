@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use tokio::sync::OwnedRwLockWriteGuard;
 use tokio::time::Instant;
 use types::Entropy;
 
@@ -24,6 +25,8 @@ pub(super) struct Attempts {
     pub timeouts: u32,
     /// The attempts at a part that advanced for a long time, and then lost their connection.
     pub resets: u32,
+    /// The link, if the part is sent alone. It is kept after a reset, when the next one is furthest away.
+    pub link: Option<OwnedRwLockWriteGuard<()>>,
     /// The sum of the waits that ended in a timeout.
     pub silence: Duration,
     /// The most bytes that an attempt has sent.
@@ -40,6 +43,7 @@ impl Attempts {
             started: Instant::now(),
             timeouts: 0,
             resets: 0,
+            link: None,
             silence: Duration::ZERO,
             sent_bytes: 0,
             requested_pause: Duration::ZERO,

@@ -37,6 +37,8 @@ struct Worker {
     requests: Vec<Request>,
     sample: Sample,
     connections_max: usize,
+    /// Requests beyond `connections_max` overflow to the disk, as the parts of uploads do.
+    may_overflow: bool,
     moved_bytes: f64,
 }
 
@@ -47,6 +49,7 @@ impl Worker {
             requests: Vec::new(),
             sample: Sample::default(),
             connections_max: CONNECTIONS_MAX,
+            may_overflow: false,
             moved_bytes: 0.0,
         }
     }
@@ -60,12 +63,15 @@ impl Worker {
 
     fn start_requests(&mut self, latency: Duration, rng: &SeededRng) {
         let width = self.controller.stream_width();
-        while self.requests.len() < width.min(self.connections_max) {
+        let overflow_width = if self.may_overflow { self.controller.overflow_width() } else { 0 };
+        let buffers = self.connections_max + overflow_width;
+        while self.requests.len() < width.min(buffers) {
             let response_in = latency.mul_f64(0.5 + rng.below(100) as f64 / 100.0);
             self.requests.push(Request { response_in, remaining_bytes: RANGE_BYTES });
         }
         let has_paused = self.running().len() < self.requests.len();
-        self.sample.was_limited |= has_paused || (width < self.connections_max && width == self.requests.len());
+        self.sample.was_limited |= has_paused || (width < buffers && width == self.requests.len());
+        self.sample.was_limited |= self.may_overflow && buffers == self.requests.len();
     }
 
     fn advance(&mut self, bytes_per_connection: f64, latency: Duration) {
@@ -196,6 +202,39 @@ fn a_width_that_memory_cannot_use_is_not_reached() {
     simulation.workers[0].connections_max = 128;
     simulation.run(30);
     assert_eq!(simulation.stream_widths(), [128]);
+}
+
+/// Returns the simulation of an upload whose memory holds this many parts.
+fn upload(network: Network, parts_in_memory: usize) -> Simulation {
+    let mut simulation = Simulation::new(network, 1);
+    let controller = Controller::new(Widths { initial: 64, min: 4 });
+    simulation.workers[0] =
+        Worker { controller, connections_max: parts_in_memory, may_overflow: true, ..Worker::new() };
+    simulation
+}
+
+#[test]
+fn an_upload_overflows_its_memory_until_it_fills_a_wide_link() {
+    for parts_in_memory in [4, 23] {
+        let mut simulation = upload(distant(4.0 * GBIT), parts_in_memory);
+        simulation.run(4);
+        assert!(simulation.workers[0].requests.len() >= 100, "{:?}", simulation.stream_widths());
+        simulation.expect_full_link();
+    }
+}
+
+#[test]
+fn an_upload_whose_memory_fills_the_link_overflows_only_for_single_trials() {
+    for network in [10.0 * MBIT, 100.0 * MBIT, GBIT].map(nearby) {
+        let mut simulation = upload(network, 23);
+        let mut step = || {
+            simulation.run(1);
+            simulation.workers[0].controller.overflow_width()
+        };
+        let widths: Vec<usize> = (0..60).map(|_| step()).collect();
+        assert!(widths.iter().all(|width| *width <= 16), "{network:?}: {widths:?}");
+        assert!(widths.iter().filter(|width| **width > 0).count() <= 20, "{network:?}: {widths:?}");
+    }
 }
 
 /// Returns a second of small requests, each of which takes 22 ms, to a store that accepts `allowed` of them.

@@ -1,11 +1,11 @@
 //! Parts that a proxy accepts at once and answers late, at the default timeouts and on Tokio's paused clock.
 
 use super::*;
+use crate::layered::RequestPolicy;
 use crate::layered::core::Request;
-use crate::{Key, LayerOptions, Layered, MemoryStore, UfsError, Verb};
+use crate::{Failure, Key, LayerOptions, Layered, MemoryStore, UfsError, Verb};
 use futures::future::join_all;
 use std::future::pending;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::time::timeout;
 use types::{Clock, Monotonic, SeededRng, UnixMs};
@@ -177,4 +177,83 @@ async fn parts_whose_connections_died_in_an_outage_are_sent_again_before_a_mount
     let part = Request { verb: Verb::Write, key: &Key::root(), cost: RequestCost::Part(PART_BYTES) };
     let parts = (0..8).map(|_| store.core.run(part, request));
     assert!(store.on_mount(join_all(parts)).await.iter().all(Result::is_ok));
+}
+
+/// Sends 24 parts, `width` at a time, over a link whose connections are all reset once per `period`.
+async fn upload_between_resets(link: Link, width: usize, period: u64) {
+    let store = Store::new(LayerOptions::default());
+    let started = Instant::now();
+    let key = Key::root();
+    let request = || async {
+        let _user = link.users.clone();
+        let watch = Watch::current().expect("an attempt has a watch");
+        while watch.sent_bytes() < PART_BYTES {
+            let second = started.elapsed().as_secs();
+            pass(seconds(1)).await;
+            if (second + 1).is_multiple_of(period) {
+                return Err(store.core.error(Verb::Write, &key, Failure::Unreachable { words: "reset".into() }));
+            }
+            watch.record_sent(link.bytes_per_s / (Arc::strong_count(&link.users) as u64 - 1));
+        }
+        Ok(())
+    };
+    let slots = Semaphore::new(width);
+    let parts = (0..24).map(|_| async {
+        let _slot = slots.acquire().await;
+        store.core.run(Request { verb: Verb::Write, key: &key, cost: RequestCost::Part(PART_BYTES) }, &request).await
+    });
+    let outcomes = store.on_mount(join_all(parts)).await;
+    assert!(outcomes.iter().all(Result::is_ok), "{width} parts at once, and a reset every {period} s");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_upload_succeeds_although_connections_are_reset_before_parts_that_share_the_link_can_finish() {
+    for width in [4, 16] {
+        for period in [12, 25, 45, 90] {
+            upload_between_resets(Link::new(10), width, period).await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn resets_on_a_fast_link_do_not_make_parts_take_turns() {
+    let store = Store::new(LayerOptions::default());
+    let key = Key::root();
+    let started = Instant::now();
+    let request = || async {
+        pass(seconds(2)).await;
+        Watch::current().expect("an attempt has a watch").record_sent(PART_BYTES / 2);
+        let reset = store.core.error(Verb::Write, &key, Failure::Unreachable { words: "reset".into() });
+        if started.elapsed() < seconds(7) { Err(reset) } else { Ok(()) }
+    };
+    let part = Request { verb: Verb::Write, key: &key, cost: RequestCost::Part(PART_BYTES) };
+    assert!(join_all((0..16).map(|_| store.core.run(part, &request))).await.iter().all(Result::is_ok));
+    assert!(started.elapsed() < seconds(10), "{:?}", started.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_part_that_cannot_finish_alone_between_two_resets_fails() {
+    let store = Store::new(LayerOptions::default());
+    let key = Key::root();
+    let request = || async {
+        pass(seconds(6)).await;
+        Watch::current().expect("an attempt has a watch").record_sent(PART_BYTES / 2);
+        Err::<(), _>(store.core.error(Verb::Write, &key, Failure::Unreachable { words: "reset".into() }))
+    };
+    let part = Request { verb: Verb::Write, key: &key, cost: RequestCost::Part(PART_BYTES) };
+    timeout(seconds(70), store.core.run(part, request)).await.expect("it has ended").expect_err("it is not stored");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_mount_waits_ten_minutes_for_a_silent_completion() {
+    let store = Store::new(LayerOptions::default());
+    let policy = RequestPolicy(Some(store.core.clone()));
+    store.on_mount(policy.await_completion(Instant::now(), pass(seconds(590)))).await;
+
+    let started = Instant::now();
+    tokio::select! {
+        () = policy.await_completion(started, pending::<()>()) => unreachable!("the store never answers"),
+        () = store.core.uploads.silent_for(MOUNT_TIMEOUT) => {}
+    }
+    assert!(started.elapsed() <= seconds(600) + MOUNT_TIMEOUT, "{:?}", started.elapsed());
 }
