@@ -180,7 +180,7 @@ fn freshness(table: &mut Table) {
 
 fn cluster_key_only(table: &mut Table) {
     table.empty(Unauthenticated, WORKER_MASTER, "Prove Register Heartbeat FindCopies Resolve ResolveMany Mount");
-    table.empty(Unauthenticated, WORKER_MASTER, "ReserveBlock FindMarker");
+    table.empty(Unauthenticated, WORKER_MASTER, "ReserveBlock FindMarker JudgeHistory");
     table.empty(Unauthenticated, WORKER_MASTER, "CloseStream AbortStream GrantPersist EndPersist ReportChanged");
     table.empty(Unauthenticated, WORKER_MASTER, "PollTasks ReserveRate ReportTasks SealCopy ResolveUpload");
     table.empty(Unauthenticated, WORKER_MASTER, "StopWorker ReportUploads VerifyClient ReportRefusal");
