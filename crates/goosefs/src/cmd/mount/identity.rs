@@ -8,6 +8,8 @@ use ufs::{Scheme, StoreTarget};
 
 const PROFILE_PROPERTY: &str = "goosefs.underfs.s3.profile";
 const PROFILE_VARIABLES: [&str; 2] = ["AWS_PROFILE", "AWS_DEFAULT_PROFILE"];
+const KEY_FILE_PROPERTY: &str = "fs.gs.auth.service.account.json.keyfile";
+const KEY_FILE_VARIABLE: &str = "GOOGLE_APPLICATION_CREDENTIALS";
 const DEFAULT_PROFILE: &str = "default";
 /// The ends of the names of the secret properties that hold a key id, in lower case.
 const KEY_ID_SUFFIXES: [&str; 3] = ["accesskeyid", "access.key", "secretid"];
@@ -22,9 +24,10 @@ pub struct Identity {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Credentials {
-    /// The name of a profile. It also stands for roles and temporary keys, whose ids change with each session.
+    /// The name of a profile, or the path of Google's credential file. It also stands for roles and temporary keys,
+    /// whose ids change with each session.
     Profile(String),
-    /// A digest of the id of a permanent key.
+    /// A digest of the id of a permanent key, or of a SAS token.
     Key(String),
     /// Requests are not signed, or the store checks only the account of the process.
     None,
@@ -51,7 +54,16 @@ impl Credentials {
             let (_, secret) = target.secrets.iter().find(|(name, _)| is_wanted(name))?;
             secret.expose_str().filter(|it| !it.is_empty()).map(str::to_owned)
         };
-        let profile = target.properties.get(PROFILE_PROPERTY).cloned();
+        // A SAS token may be limited to one directory, which only its signature shows.
+        if let Some((_, token)) = target.secrets.iter().find(|(name, _)| name.contains(".sas.")) {
+            return Credentials::Key(digest(&[token.expose_str().unwrap_or_default()]));
+        }
+        let profile = match scheme {
+            Scheme::Gcs => {
+                target.properties.get(KEY_FILE_PROPERTY).cloned().or_else(|| first_variable(&[KEY_FILE_VARIABLE]))
+            }
+            _ => target.properties.get(PROFILE_PROPERTY).cloned(),
+        };
         let permanent_key_id = match first_secret(&KEY_ID_SUFFIXES) {
             Some(id) => first_secret(&["token"]).is_none().then_some(id),
             None if profile.is_some() => None,
@@ -145,5 +157,21 @@ mod tests {
             assert_eq!(credentials("s3://bucket", &words), expected, "{words}");
         }
         assert_eq!(credentials("file:///data", "AWS_ACCESS_KEY_ID=a"), Credentials::None);
+    }
+
+    #[test]
+    fn key_files_and_sas_tokens_tell_identities_apart() {
+        let google = |words: &str| credentials("gs://bucket", words);
+        let ann = google(&format!("{KEY_FILE_PROPERTY}=/ann {KEY_FILE_VARIABLE}=/bob"));
+        assert_eq!(ann, google(&format!("{KEY_FILE_VARIABLE}=/ann")));
+        assert_ne!(ann, google(&format!("{KEY_FILE_PROPERTY}=/bob")));
+        assert_ne!(ann, google(""));
+
+        let azure = |signature: &str| {
+            let words = format!("goosefs.underfs.azure.account=lake fs.azure.sas.fixed.token=sv=1&sig={signature}");
+            credentials("az://box", &words)
+        };
+        assert_eq!(azure("ann"), azure("ann"));
+        assert_ne!(azure("ann"), azure("bob"));
     }
 }
