@@ -76,6 +76,21 @@ def test_an_ordinary_user_mounts_into_its_own_home():
     """)
 
 
+@needs_root
+def test_a_read_only_home_keeps_its_site_file():
+    run_in_namespaces(r"""
+        private_device 666
+        awk -F: -v OFS=: '$3 == 65534 { $6 = "/run/home" } 1' /etc/passwd >passwd
+        mount --bind passwd /etc/passwd
+        mkdir -m 755 /run/chosen /run/chosen/.goosefs
+        echo goosefs.home=/run/home/named >/run/chosen/.goosefs/goosefs-site.properties
+        unset GOOSEFS_CONFIG_FILE
+        as_nobody env HOME=/run/chosen goosefs mount file:///run/store "$M" --cache-dir /run/home/cache
+        test -d /run/home/named/mounts/file-*
+        as_nobody goosefs umount "$M"
+    """)
+
+
 def test_the_generic_options_and_an_empty_cache_of_s3fs_are_accepted(user, uri):
     mount = user.mount(uri, "-o", 'lazytime,strictatime,silent,use_cache=""')
     assert mount.directory("cache").parent == user.home / ".cache/goosefs"

@@ -3,6 +3,14 @@
 use nix::unistd::{AccessFlags, User, access, geteuid};
 use std::path::Path;
 
+/// The files in a home directory that choose a mount's cluster or credentials.
+const CONFIGURATION_FILES: [&str; 4] = [
+    ".goosefs/goosefs-site.properties",
+    ".aws/credentials",
+    ".aws/config",
+    ".config/gcloud/application_default_credentials.json",
+];
+
 /// Sets `HOME` to the account's home directory, if only that one is usable.
 ///
 /// # Safety
@@ -21,10 +29,10 @@ pub unsafe fn correct_variable() {
     }
 }
 
-/// A missing home directory is created. A read-only one may have been chosen for the state or the keys in it.
+/// A missing home directory is created. A read-only one may have been chosen for the state or the files in it.
 fn is_usable(home: &Path) -> bool {
     let existing = home.ancestors().find(|ancestor| ancestor.exists()).unwrap_or(home);
     access(existing, AccessFlags::W_OK).is_ok()
         || access(&home.join(".goosefs"), AccessFlags::W_OK).is_ok()
-        || access(&home.join(".aws/credentials"), AccessFlags::R_OK).is_ok()
+        || CONFIGURATION_FILES.iter().any(|file| access(&home.join(file), AccessFlags::R_OK).is_ok())
 }
