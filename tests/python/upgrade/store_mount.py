@@ -2,6 +2,7 @@
 
 import contextlib
 import hashlib
+import json
 import os
 import subprocess
 import tempfile
@@ -80,6 +81,11 @@ def rename_for(home: Path, bucket: Bucket) -> None:
     for parent in (STATES, CACHES):
         for directory in list((home / parent).glob(f"{bucket.name}-*")):
             directory.rename(directory.with_name(prefix + directory.name[len(prefix) :]))
+    # Since 0.7.0, the state finds its cache by the name that it has recorded.
+    for file in (home / STATES).glob(f"{bucket.name}-*/record.json"):
+        record = json.loads(file.read_text())
+        record["name"] = file.parent.name
+        file.write_text(json.dumps(record))
 
 
 def fill_mount(user: Account, mount: Detached) -> None:
