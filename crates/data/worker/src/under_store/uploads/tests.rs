@@ -3,6 +3,7 @@ use crate::budget::BUFFER_BYTES;
 use crate::worker::assembly::tests::Parts;
 use futures::FutureExt;
 use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
 use std::time::{Duration, SystemTime};
 use types::Clock;
 use ufs::{Key, UploadRecord};
@@ -16,6 +17,31 @@ fn uploads_leave_most_of_the_budget_to_readers() {
     assert!(budget.acquire(40 * BUFFER_BYTES).now_or_never().is_some());
     drop(reserved);
     assert_eq!(budget.held_bytes(), 0);
+}
+
+#[test]
+fn overflowing_parts_take_allocated_disk_space_within_a_bound_and_no_memory() {
+    let work = tempfile::tempdir().expect("a directory");
+    let budget = Budget::new(32 * BUFFER_BYTES);
+    let uploads = Uploads::new(work.path(), Arc::clone(&budget));
+    let disk = uploads.spill_file().expect("a file");
+    let space = fstatvfs(&disk).expect("its space");
+    if rpc::is_in_memory(&disk) || space.f_bavail * space.f_frsize < 2 * FREE_DISK_BYTES_MIN {
+        return testkit::skip("the temporary directory is not on a disk with free space");
+    }
+    let overflow = || std::iter::from_fn(|| uploads.overflow_file(8 * BUFFER_BYTES)).collect::<Vec<_>>();
+    let parts = overflow();
+    assert_eq!(parts.len(), 8);
+    assert!(parts[0].file.metadata().expect("its size").blocks() * 512 >= 8 * BUFFER_BYTES);
+    assert_eq!(budget.held_bytes(), 0);
+    drop(parts);
+    assert_eq!(overflow().len(), 8);
+}
+
+#[test]
+fn parts_do_not_overflow_into_a_tmpfs() {
+    let Ok(work) = tempfile::tempdir_in("/dev/shm") else { return testkit::skip("there is no /dev/shm") };
+    assert!(Uploads::new(work.path(), Budget::new(32 * BUFFER_BYTES)).overflow_file(BUFFER_BYTES).is_none());
 }
 
 #[tokio::test]
