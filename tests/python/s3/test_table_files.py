@@ -2,10 +2,11 @@
 
 import time
 import uuid
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from s3.gateway import read
+from s3.gateway import fails, read
 from s3.programs import await_next_second
 from s3.test_opening import OLD, OPENING, cache, operations, send
 from stores.s3 import REGION
@@ -60,6 +61,18 @@ def test_a_data_file_is_still_checked_before_a_refusal_and_for_a_revalidation(s3
     new_etag = bucket.put(UNCHECKED[1], b"new")["ETag"]
     assert read(s3, UNCHECKED[0], IfNoneMatch=old_etag) == b"new"
     assert read(s3, UNCHECKED[1], IfMatch=new_etag) == b"new"
+
+
+@pytest.mark.parametrize("key", LOGS[:4])
+def test_the_first_commit_of_a_table_has_one_winner_under_async_through(cluster, s3, bucket, proxy, key):
+    cluster.cli("ns", "setPolicy", "--wPolicy", "ASYNC_THROUGH", "data")
+    with ThreadPoolExecutor(1) as pool, proxy.hold("PutObject", key) as held:
+        commit = pool.submit(s3.put_object, Bucket="data", Key=key, Body=b"mine", IfNoneMatch="*")
+        held.wait()
+        bucket.put(key, b"outside", IfNoneMatch="*")
+    with fails("PreconditionFailed"):
+        commit.result()
+    assert read(s3, key) == bucket.get(key) == b"outside"
 
 
 def test_a_warm_scan_of_a_lance_table_checks_only_its_log(gateway, bucket, proxy):

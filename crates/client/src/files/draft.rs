@@ -109,7 +109,11 @@ impl Files {
         Box::pin(async move {
             let draft = self.begin_draft(path, options.clone(), content).await?;
             let defers_condition = draft.write_type == WriteType::AsyncThrough && draft.condition != Condition::Any;
-            if !defers_condition || draft.entry.status.completed || !self.is_in_table_log(path).await? {
+            if !defers_condition || draft.entry.status.completed {
+                return Ok(draft);
+            }
+            // The first entry of a log shows that by its name. Other names, and older masters, need the directory.
+            if !draft.entry.is_in_table_log && !self.is_in_table_log(path).await? {
                 return Ok(draft);
             }
             // Only the store can choose between this commit and one that an outside writer makes under the same name.

@@ -9,8 +9,9 @@ use super::file_system::{checksum, locations};
 use super::responses::{done_response, entry, failure};
 use super::{path, require_principal};
 use crate::background::Services;
+use master_fs::freshness::Stability;
 use master_fs::store_uploads::LEVEL_TRANSFERS;
-use master_fs::{CommitSession, FileSystem, persist_delay};
+use master_fs::{CommitSession, FileSystem, Freshness, persist_delay};
 use master_shared::error::Error;
 use meta::{BeginGeneration, Completion, Condition, CreateFile, ExpireIncomplete, Headers, NativeOp, Op, Reject};
 use prost::Message;
@@ -50,7 +51,11 @@ impl Generations for Services {
         Ok(Response::new(match begun.await {
             Ok((draft, inode)) => BeginGenerationResponse {
                 failure: None,
-                entry: Some(wire::Entry { inode: self.shared().inode_number(inode), ..entry(self.shared(), &draft) }),
+                entry: Some(wire::Entry {
+                    inode: self.shared().inode_number(inode),
+                    is_in_table_log: Stability::new(self, Freshness::Once).is_in_table_log(&draft),
+                    ..entry(self.shared(), &draft)
+                }),
                 write_type: convert::write_type::to_wire(draft.spot.inode.file().map(|file| file.write_type)),
                 allows_transfers: self.shared().feature_level() >= LEVEL_TRANSFERS,
             },
