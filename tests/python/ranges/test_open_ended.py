@@ -72,7 +72,7 @@ def test_a_fetch_is_kept_although_its_reader_has_left(cluster, gateway, s3, data
     assert proxy.requests("GetObject", where=lambda it: it.headers["range"].startswith(f"bytes={cached_end}-")) == []
 
 
-@pytest.mark.parametrize("offset", [START, 12 * MIB])
+@pytest.mark.parametrize("offset", [START, 12 * MIB + 17])
 @pytest.mark.parametrize("endpoint", ["gateway", "https_gateway"])
 def test_a_cold_open_ended_range_is_complete_and_fetched_once(request, data, proxy, endpoint, offset):
     s3 = request.getfixturevalue(endpoint).client()
@@ -80,3 +80,10 @@ def test_a_cold_open_ended_range_is_complete_and_fetched_once(request, data, pro
     fetches = proxy.requests("GetObject")
     assert sum(fetch.response_bytes for fetch in fetches) <= len(data) - offset + MIB
     assert len(fetches) <= 16
+
+
+@pytest.mark.parametrize("end", ["", 16 * MIB - 1], ids=["open", "closed"])
+def test_the_last_part_of_a_download_is_not_fetched_in_small_steps(s3, data, proxy, end):
+    assert read(s3, "reads.bam", Range=f"bytes={8 * MIB}-{end}") == data[8 * MIB :]
+    sizes = [fetch.response_bytes for fetch in proxy.requests("GetObject")]
+    assert 1 <= len(sizes) <= 4, sizes

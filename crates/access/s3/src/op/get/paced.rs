@@ -23,12 +23,15 @@ const SLICE_BYTES: u32 = 128 << 10;
 const PACED_BYTES: u64 = 8 << 20;
 /// A shorter range is a footer, which one read serves.
 const RANGE_BYTES_MIN: u64 = 1 << 20;
+/// The parts of a download start at multiples of this size. The AWS CLI and boto3 leave the last one open-ended.
+const PART_ALIGNMENT_BYTES: u64 = 1 << 20;
 const STREAM: RangePolicy = RangePolicy { tail_bytes_max: 0, inner_bytes_max: 0 };
 
 /// Like [`Call::read`], but paces an open-ended range that may need the store.
 pub(super) async fn read(call: &Call, entry: &Entry, range: Range<u64>) -> S3Result<Option<Content>> {
     // A range from the start is a download, whose single response is verified against the store's checksum.
-    let is_seek = range.start >= u64::from(SLICE_BYTES) && range.end - range.start > RANGE_BYTES_MIN;
+    let is_download = range.start < u64::from(SLICE_BYTES) || range.start.is_multiple_of(PART_ALIGNMENT_BYTES);
+    let is_seek = !is_download && range.end - range.start > RANGE_BYTES_MIN;
     let Some(socket) = call.socket.clone().filter(|_| is_seek && entry.status.cached_percent < 100) else {
         return call.read(entry, range).await;
     };
