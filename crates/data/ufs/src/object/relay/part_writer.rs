@@ -224,9 +224,9 @@ impl PartWriter {
             self.record(PartEtags::DoNotConfirm);
             return unconfirmed("has an ETag that is not its MD5");
         };
-        // Some other stores take a checksum that the upload has not declared, and then refuse the completion.
-        let takes_crcs = self.target.store.bucket.provider.accepts_crc32c
-            && matches!(text(&headers, &SERVER), Some("AmazonS3" | "MinIO"));
+        // A store may take a checksum that the upload has not declared, and then refuse the completion. Nothing could
+        // repair that, so only a store that is known to complete such uploads gets one.
+        let takes_crcs = self.target.store.bucket.provider.accepts_crc32c && text(&headers, &SERVER) == Some("MinIO");
         let mut etags = self.target.store.bucket.part_etags.lock();
         if matches!(*etags, PartEtags::Unknown | PartEtags::DoNotConfirm) {
             *etags = if takes_crcs { PartEtags::ConfirmWithCrc } else { PartEtags::Confirm };
