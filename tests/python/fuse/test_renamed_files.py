@@ -27,6 +27,23 @@ def test_an_incremental_backup_has_the_file_that_has_replaced_another(mount, buc
     assert {path.name: path.read_bytes() for path in restored.iterdir()} == {"conf": b"new"}
 
 
+def test_an_incremental_backup_has_an_object_that_was_replaced_before_the_last_one(cluster, mount, bucket, tmp_path):
+    bucket.put("etc/conf", b"old")
+    backup = f"tar --listed-incremental={tmp_path}/snapshot -C etc -cf"
+    assert os.listdir(mount / "etc") == ["conf"] and (mount / "etc/conf").read_bytes() == b"old"
+    bucket.put("etc/conf", b"newer")
+    stored = bucket.head("etc/conf")["LastModified"].timestamp()
+    clock = tmp_path / "clock"
+    eventually(lambda: clock.touch() or clock.stat().st_mtime > stored + 1)
+    mount.sh(f"{backup} {tmp_path}/full.tar .")
+    assert mount.sh(f"tar -xOf {tmp_path}/full.tar ./conf") == "old"
+
+    cluster.cli("fs", "ls", "-f", "/data/etc")
+    eventually(lambda: (mount / "etc/conf").read_bytes() == b"newer")
+    mount.sh(f"{backup} {tmp_path}/incremental.tar .")
+    assert mount.sh(f"tar -xOf {tmp_path}/incremental.tar ./conf") == "newer"
+
+
 def test_rsync_and_sed_store_the_type_of_the_final_name(mount, bucket, proxy, tmp_path):
     site = tmp_path / "site"
     site.mkdir()

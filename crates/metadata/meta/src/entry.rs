@@ -103,7 +103,7 @@ pub const LEVEL_CLAIMS: u32 = 25;
 pub const LEVEL_STORE_IDENTITY: u32 = 25;
 /// From this level, each leadership is recorded, so that workers recognise state that was put back from a copy.
 pub const LEVEL_LEADERSHIPS: u32 = 26;
-/// From this level, a rename advances the change time of the entry that it moves.
+/// From this level, a rename advances the change time of the entry that it moves, and so does an outside overwrite.
 pub const LEVEL_RENAME_TIMES: u32 = 26;
 
 /// The ids that the leader reserves for the inodes that an entry may create: `count` inode ids starting at `inode`, and

@@ -74,8 +74,9 @@ pub struct Extension {
     /// On the root of a local store: identifies the directory that a leader has last used. Set from
     /// [`crate::LEVEL_STORE_IDENTITY`] on.
     pub store_directory: Option<u64>,
-    /// The time of the last rename. It is kept apart from `changed`, whose distance from the modification time shows
-    /// that a user has set that time. Set from [`crate::LEVEL_RENAME_TIMES`] on.
+    /// The time of the last rename, or at which another object was found under the file's name. It is kept apart from
+    /// `changed`, whose distance from the modification time shows that a user has set that time. Set from
+    /// [`crate::LEVEL_RENAME_TIMES`] on.
     pub renamed: Option<UnixMs>,
 }
 

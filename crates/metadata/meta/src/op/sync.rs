@@ -141,6 +141,8 @@ pub(super) fn begin_generation(step: &mut Step<'_, '_>, resolved: &Resolved, fou
     step.set_container_owner(container, target.inode.id);
     let log_index = step.log_index;
     let modified = found.modified.unwrap_or(step.wall);
+    // The store's time may precede an incremental backup that still saw the old content.
+    let discovered = (step.counters.rules >= crate::LEVEL_RENAME_TIMES).then_some(step.wall);
     step.edit(target, |inode| {
         inode.container = container;
         inode.touch(modified);
@@ -150,6 +152,7 @@ pub(super) fn begin_generation(step: &mut Step<'_, '_>, resolved: &Resolved, fou
             extension.origin = None;
             extension.patch_origin = None;
             extension.claimant = None;
+            extension.renamed = discovered;
         });
         inode.changed = log_index;
         inode.node = Node::File(load_page::loaded_file(found));
