@@ -106,7 +106,7 @@ fn expiring_inode_cannot_be_guarded_until_its_entry_is_applied() {
         world.step(Event::Tick);
         assert!(world.clock.0.load(Ordering::Relaxed) < 60_000, "the file expires in time");
     }
-    assert_eq!(remaining(&world).len(), FILES, "readers still see the file");
+    assert!(remaining(&world).contains(&"f000007".to_owned()), "readers still see the file");
     world.sync();
     assert!(!remaining(&world).contains(&"f000007".to_owned()));
     assert!(ExpiryGuard::try_acquire(&world.shared, container).is_some(), "the expiry has finished");

@@ -625,6 +625,8 @@ fn feature_level_is_raised_once_every_member_supports_it() {
         )
     };
     group.send_event(leader, batch(&group, Ticket(9_001)));
+    // A request that is still queued when the level rises would run at the new level.
+    (0..200).for_each(|_| group.advance());
     group.send_event(leader, peer_status(others[1], meta::MAX_FEATURE_LEVEL, 0));
     assert_eq!(current_levels(&mut group), [meta::MAX_FEATURE_LEVEL; 3]);
     let reply = group.replies.get(&Ticket(9_001));
