@@ -152,7 +152,7 @@ def test_a_cold_parquet_scan_makes_no_more_serial_requests_than_a_direct_one(sta
     assert operations(proxy) == ["GetObject"] * 3 + ["HeadObject"]
 
     cache = arrow(gateway.url, gateway.key_id, gateway.secret)
-    file = proxy.in_one_round_trip(["HeadObject"] * 2, lambda: cache.open_input_file("data/t/part"))
+    file = proxy.in_one_round_trip(["HeadObject"], lambda: cache.open_input_file("data/t/part"))
     proxy.clear()
     scan(file)
     assert operations(proxy) == ["GetObject"] * 3
