@@ -236,8 +236,9 @@ fn each_leadership_records_the_first_container_that_it_issues() {
     let mut expected = vec![types::history::Leadership::INITIAL];
     // The ids are random, so their order says nothing.
     for id in [9, 3] {
-        expected.push(types::history::Leadership { id, first: world.namespace.counters().next_container });
         world.run(Op::BeginLeadership(BeginLeadership { id })).outcome.unwrap();
+        // The test world reserves ids for every entry, and this one issues none of them.
+        expected.push(types::history::Leadership { id, first: world.namespace.counters().next_container });
         assert_eq!(world.namespace.leadership(), id);
     }
     assert_eq!(leaderships(&world.store).unwrap(), expected);

@@ -36,7 +36,10 @@ async fn judge(store: &BlockStore, leader: Vec<Leadership>) {
 
 /// Stores a packed block, an evictable block in its own files, and an only copy.
 async fn fill(store: &BlockStore, [packed, evictable, only_copy]: [u64; 3]) {
-    put(store, first_block(packed), Class::Evictable, &pattern(packed, SMALL)).await.expect("it fits");
+    // Only fetched blocks are packed.
+    let lease = store.lease_to_fill(first_block(packed), SMALL, &origin("a")).await.expect("it fits");
+    lease.fill(0, pattern(packed, SMALL)).await.expect("it fits");
+    drop(lease);
     put(store, first_block(evictable), Class::Evictable, &pattern(evictable, MIB)).await.expect("it fits");
     put(store, first_block(only_copy), Class::Unpersisted, &pattern(only_copy, SMALL)).await.expect("it fits");
     store.run_maintenance().await;
