@@ -151,7 +151,12 @@ impl Inner {
     fn set_aside(&self, dir: &Dir, copy: BlockCopy, sidecar: Sidecar, distrust: &Distrust) -> Result<(), WorkerError> {
         let candidate = |attempt| set_aside_container(&distrust.list, copy.block.container(), attempt);
         let mut candidates = (0..u64::MAX).filter_map(|attempt| candidate(attempt).block(copy.block.index()));
-        let block = candidates.find(|block| self.blocks.get(*block).is_none()).expect("a worker has fewer blocks");
+        let is_usable = |block: &BlockId| self.blocks.get(*block).is_none_or(|stored| stored.serial == copy.serial);
+        let block = candidates.find(is_usable).expect("a worker has fewer blocks");
+        // A power failure between the two syncs below can leave the data under both names.
+        if self.blocks.get(block).is_some() {
+            return Ok(());
+        }
         let moved = BlockCopy { block, serial: copy.serial };
         let sidecar = Sidecar { block, class: Class::Unpersisted, ..sidecar };
         write_atomically(self.io.as_ref(), &dir.meta(moved), &sidecar.encode(), Durability::Full)?;
