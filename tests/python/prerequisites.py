@@ -16,9 +16,6 @@ def prepare(name: str) -> str:
 
     Skips the test if this machine cannot provide the prerequisite, and fails it if the build or installation fails.
     """
-    # `./x` would build its tools only to print this path.
-    if name == "previous-release" and (binary := os.environ.get("GOOSEFS_OLD_BIN")):
-        return os.path.abspath(binary)
     done = _attempt(name)
     if done.returncode == os.EX_UNAVAILABLE:
         pytest.skip(done.stderr.splitlines()[-1])
