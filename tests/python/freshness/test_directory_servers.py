@@ -5,6 +5,7 @@ import zlib
 
 import pytest
 
+from freshness.paths import Official
 from freshness.support import keys, known, names, start_sync
 from s3.gateway import MIB, Upload, fails, listed
 from stores.directory_proxy import DirectoryProxy
@@ -134,3 +135,16 @@ def test_the_store_does_not_copy_a_gzip_file_with_a_textual_type(proxy, bucket, 
     cluster.cli("fs", "mv", "/data/old", "/data/new")
     assert bucket.contents() == {f"new/{name}": content for name, content in contents.items()}
     assert [request.key for request in proxy.requests("CopyObject")] == ["new/rows.csv"]
+
+
+@pytest.mark.own_cluster
+def test_a_directory_in_use_is_rechecked_by_its_own_listing(bucket, proxy, cluster):
+    files = [f"d/{number:02}" for number in range(60)]
+    bucket.put_many(dict.fromkeys(files, b"x"))
+    cluster.cli("fs", "loadMetadata", "-R", "/data")
+    # A restart makes every entry due.
+    cluster.restart()
+    proxy.clear()
+    assert all(map(Official(cluster).status, files))
+    assert len(proxy.requests("HeadObject")) == 13
+    assert len(proxy.requests("ListObjects")) == 1
