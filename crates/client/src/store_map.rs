@@ -32,6 +32,8 @@ pub struct Route {
     pub mount_id: u64,
     /// Whether the namespace's freshness is a duration or `never`.
     pub has_explicit_freshness: bool,
+    /// Whether the master has reported that the namespace's freshness is `default`.
+    pub has_default_freshness: bool,
     pub store: StoreMatch,
 }
 
@@ -57,6 +59,7 @@ struct Table {
 struct MountPolicy {
     mount_id: u64,
     has_explicit_freshness: bool,
+    has_default_freshness: bool,
 }
 
 /// A directory in a store that has a directory in GooseFS.
@@ -165,9 +168,11 @@ impl StoreMap {
         let mut table = Table::default();
         table.mounts.insert(ROOT.to_owned(), MountPolicy::default());
         for namespace in namespaces {
+            let freshness = policies.get(&namespace.path);
             let has_explicit_freshness =
-                matches!(policies.get(&namespace.path), Some(FreshnessPolicy::WithinMs(_) | FreshnessPolicy::Never));
-            let policy = MountPolicy { mount_id: namespace.mount_id, has_explicit_freshness };
+                matches!(freshness, Some(FreshnessPolicy::WithinMs(_) | FreshnessPolicy::Never));
+            let has_default_freshness = matches!(freshness, Some(FreshnessPolicy::Unset));
+            let policy = MountPolicy { mount_id: namespace.mount_id, has_explicit_freshness, has_default_freshness };
             table.mounts.insert(first_name(&namespace.path).unwrap_or(ROOT).to_owned(), policy);
             // A secured cluster hides the store of a namespace that this user may not enter.
             if let Some(mapping) = Mapping::parse(&namespace.ufs_uri, &namespace.path) {
@@ -207,9 +212,9 @@ impl Table {
         if mapping.directory.is_empty() && namespace != ROOT {
             return None;
         }
-        let MountPolicy { mount_id, has_explicit_freshness } = *self.mounts.get(&namespace)?;
+        let MountPolicy { mount_id, has_explicit_freshness, has_default_freshness } = *self.mounts.get(&namespace)?;
         let path = if path.is_empty() { ROOT.to_owned() } else { path };
-        Some(Route { path, namespace, mount_id, has_explicit_freshness, store })
+        Some(Route { path, namespace, mount_id, has_explicit_freshness, has_default_freshness, store })
     }
 }
 

@@ -50,7 +50,7 @@ def test_contract_suites_on_a_bucket(cluster):
 
 
 def test_gfs_ofs_and_jvm_safety(start_local):
-    run(start_local(), [*OWN_TESTS, "DistCpChecksumsTest"])
+    run(start_local(), [*OWN_TESTS, "DistCpChecksumsTest", "TaskStatusesTest"])
 
 
 def test_appends_and_flushes(start_local):

@@ -5,6 +5,18 @@ use crate::error::Result;
 use crate::message::{Request, Response};
 use crate::session::Session;
 use client::store_map::Route;
+use std::time::Duration;
+use types::LoadMetadata;
+
+/// The age up to which `TaskStatuses.java` reuses a status.
+const REUSED_AGE: Duration = Duration::from_secs(1);
+
+/// The values of `Route.Freshness` in Java, in their order.
+enum Freshness {
+    Default,
+    Explicit,
+    Strict,
+}
 
 /// Reloads the map. Writes its warnings, and the names of the namespaces.
 pub async fn load(session: &Session, request: &mut Request, response: &mut Response) -> Result<()> {
@@ -22,13 +34,13 @@ pub fn query(session: &Session, operation: &str, request: &mut Request) -> Optio
         "route" => {
             let endpoint = request.optional_text();
             if let Some(route) = session.stores.resolve(&request.text(), endpoint.as_deref()) {
-                write_route(&mut response, &route);
+                write_route(session, &mut response, &route);
             }
         }
         "rootsIn" => {
             let endpoint = request.optional_text();
             for (root, route) in session.stores.roots_in(&request.text(), endpoint.as_deref()) {
-                write_route(response.bytes(root), &route);
+                write_route(session, response.bytes(root), &route);
             }
         }
         "confirmStore" => {
@@ -41,12 +53,25 @@ pub fn query(session: &Session, operation: &str, request: &mut Request) -> Optio
 }
 
 /// Writes the fields of `Route.java`.
-fn write_route(response: &mut Response, route: &Route) {
+fn write_route(session: &Session, response: &mut Response, route: &Route) {
     response
         .bytes(&route.path)
         .bytes(&route.namespace)
         .number(route.mount_id.cast_signed())
-        .number(route.has_explicit_freshness)
+        .number(freshness(session, route) as u8)
         .number(route.is_trusted())
         .bytes(route.store.name());
+}
+
+fn freshness(session: &Session, route: &Route) -> Freshness {
+    let config = session.fs().config();
+    let is_client_strict =
+        matches!(config.load, LoadMetadata::Always) || config.sync_interval.is_some_and(|age| age < REUSED_AGE);
+    if route.has_explicit_freshness {
+        Freshness::Explicit
+    } else if route.has_default_freshness && !is_client_strict {
+        Freshness::Default
+    } else {
+        Freshness::Strict
+    }
 }

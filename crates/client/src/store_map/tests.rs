@@ -22,6 +22,20 @@ fn store_of(map: &StoreMap, uri: &str, endpoint: Option<&str>) -> Option<StoreMa
 }
 
 #[test]
+fn only_a_reported_default_freshness_counts_as_the_default() {
+    let has_default = |policy: Option<FreshnessPolicy>| {
+        let map = StoreMap::default();
+        let policies = policy.map(|policy| ("/lake".to_owned(), policy)).into_iter().collect();
+        map.replace(&[namespace("/lake", "s3://bucket/", None)], &policies, &[]);
+        map.resolve("s3://bucket/file", None).expect("a route").has_default_freshness
+    };
+    assert!(has_default(Some(FreshnessPolicy::Unset)));
+    assert!(!has_default(Some(FreshnessPolicy::Strict)));
+    assert!(!has_default(Some(FreshnessPolicy::Never)));
+    assert!(!has_default(None));
+}
+
+#[test]
 fn the_longest_prefix_of_whole_names_wins() {
     let namespaces = [namespace("/", "s3://bucket/", None), namespace("/sales", "s3://bucket/tables/sales", None)];
     let map = map_of(&namespaces, &["ofs://host/k=v/=/sales/"]);

@@ -10,6 +10,7 @@ import java.util.Collection;
 import java.util.EnumSet;
 import java.util.List;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Consumer;
 import java.util.function.Supplier;
 import org.apache.hadoop.conf.Configuration;
@@ -37,6 +38,7 @@ import org.apache.hadoop.security.token.Token;
  */
 final class Accelerator {
   private static final ThreadLocal<Path> LAST_LOCATED_DIRECTORY = new ThreadLocal<>();
+  private static final AtomicLong INSTANCES = new AtomicLong();
 
   /** Differences between connectors. */
   enum Trait {
@@ -51,6 +53,7 @@ final class Accelerator {
     FileStatus of(Path path) throws IOException;
   }
 
+  private final long instance = INSTANCES.incrementAndGet();
   private final org.apache.hadoop.fs.FileSystem connector;
   private final StatusCall storeStatus;
   private final KnownFiles.StatusFactory knownStatus;
@@ -145,7 +148,12 @@ final class Accelerator {
           : openCurrentVersion(path, route, given, store);
     }
     if (cache == null) {
+      // The connector may open a newer version than the one that a task remembers.
+      endReuse(path);
       return FallbackInputStream.wrap(store.call(), session);
+    }
+    if (reusingReader(path) != null) {
+      onOutdated = () -> endReuse(path);
     }
     Source source = new FailoverSource(path, cache, session, () -> versionStatus.of(path), store, onOutdated);
     boolean seeksPastEnd = traits.contains(Trait.SEEKS_PAST_END);
@@ -184,7 +192,7 @@ final class Accelerator {
       return query(path, () -> operations.status(mapped).toStatus(qualify(path)), () -> storeStatus.of(path));
     }
     FileStatus status = statusIfKnown(path);
-    return status == null ? storeStatus.of(path) : status;
+    return status == null ? reusedStatus(path, storeStatus) : status;
   }
 
   /** Serves exists and isFile for a connector that does not build them on getFileStatus. */
@@ -198,6 +206,8 @@ final class Accelerator {
       return query(path, () -> operations.list(mapped, qualify(path)), store);
     }
     FileStatus[] entries = ConnectorCalls.reading(store);
+    // No task may open an older version than a listing has shown.
+    endReuse(path);
     if (comparesListing(path)) {
       known.listed(qualify(path), Arrays.asList(entries));
     }
@@ -207,7 +217,17 @@ final class Accelerator {
   /** Serves the iterators of a connector that does not build them on listStatus. */
   <T extends FileStatus> RemoteIterator<T> list(Path path, IoCall<RemoteIterator<T>> store) throws IOException {
     RemoteIterator<T> entries = ConnectorCalls.reading(store);
-    return comparesListing(path) ? new ComparedListing<>(entries, known) : entries;
+    boolean compares = comparesListing(path);
+    boolean endsReuse = SparkTask.isOnClassPath() && isEnabled() && !ConnectorCalls.isChanging();
+    if (!compares && !endsReuse) {
+      return entries;
+    }
+    return new ComparedListing<>(entries, batch -> {
+      endReuse(path);
+      if (compares) {
+        known.listed(null, batch);
+      }
+    });
   }
 
   /** Keeps the trash of an exclusive namespace inside it, because a rename cannot leave it. */
@@ -352,6 +372,25 @@ final class Accelerator {
         return stream.getWrappedStream();
       }
 
+      // Some connectors publish the data at a flush.
+      @Override
+      public void flush() throws IOException {
+        super.flush();
+        endReuse(path);
+      }
+
+      @Override
+      public void hflush() throws IOException {
+        super.hflush();
+        endReuse(path);
+      }
+
+      @Override
+      public void hsync() throws IOException {
+        super.hsync();
+        endReuse(path);
+      }
+
       @Override
       public void close() throws IOException {
         super.close();
@@ -366,6 +405,7 @@ final class Accelerator {
   void changing(Path path) {
     if (started.get()) {
       KnownFiles.changing(qualify(path));
+      endReuse(path);
     }
   }
 
@@ -376,6 +416,33 @@ final class Accelerator {
 
   private FileStatus statusIfKnown(Path path) throws IOException {
     return isEnabled() ? known.status(qualify(path), knownStatus, () -> storeStatus.of(path)) : null;
+  }
+
+  /** Calls {@code store}, unless the current task may reuse its last response. */
+  private FileStatus reusedStatus(Path path, StatusCall store) throws IOException {
+    String reader = reusingReader(path);
+    String mapped = reader == null ? null : map(path);
+    return mapped == null
+        ? store.of(path)
+        : TaskStatuses.OF_JVM.get(reader, qualify(path), mapped, () -> store.of(path));
+  }
+
+  /** Returns a name for the current task and this file system, or null if each call must ask the store. */
+  private String reusingReader(Path path) throws IOException {
+    // A status that only supplies a version cannot replace the connector's own.
+    boolean isCandidate = TaskStatuses.isColumnar(path) && !ConnectorCalls.isInside() && versionStatus == storeStatus;
+    String attempt = isCandidate ? SparkTask.currentAttempt() : null;
+    Route route = attempt == null ? null : route(path);
+    boolean mayReuse = route != null && route.freshness == Route.Freshness.DEFAULT && monitor.isAvailable()
+        && !Refresher.isScratch(route.path) && !isExclusive(route);
+    return mayReuse ? attempt + " " + instance : null;
+  }
+
+  /** Makes all tasks of this JVM ask the store again about a file or tree. */
+  private void endReuse(Path path) {
+    if (started.get()) {
+      TaskStatuses.OF_JVM.forget(qualify(path).toUri().getPath());
+    }
   }
 
   private boolean comparesListing(Path path) throws IOException {
@@ -401,7 +468,7 @@ final class Accelerator {
       if (attempt(session.request("lookUp").add(lookup.id).add(route.path)::call) == null) {
         return null;
       }
-      FileStatus status = usesGiven ? given : versionStatus.of(path);
+      FileStatus status = usesGiven ? given : reusedStatus(path, versionStatus);
       if (!status.isFile() || expected != null && expected.hasEtag() && !expected.matches(status)) {
         return null;
       }
@@ -482,8 +549,9 @@ final class Accelerator {
     }
   }
 
-  /** Passes the GooseFS path to {@code refresh}, if the path is accelerated. */
+  /** Ends the reuse of statuses, and passes the GooseFS path to {@code refresh} if the path is accelerated. */
   private void report(Path path, Consumer<String> refresh) {
+    endReuse(path);
     try {
       String mapped = map(path);
       if (mapped != null) {

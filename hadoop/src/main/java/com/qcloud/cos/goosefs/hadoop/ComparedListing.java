@@ -10,21 +10,26 @@ import java.util.NoSuchElementException;
 import org.apache.hadoop.fs.FileStatus;
 import org.apache.hadoop.fs.RemoteIterator;
 
-/** Iterates over a connector's listing, and compares each batch of entries with the master before it returns them. */
+/** Iterates over a connector's listing, and has each batch of entries compared before it returns them. */
 final class ComparedListing<T extends FileStatus> implements RemoteIterator<T>, Closeable {
   /** Batches start small, because some callers need only the first entry. */
   private static final int BATCH_MIN = 16;
   private static final int BATCH_MAX = 1024;
 
+  /** Corrects what the master and this JVM know about the listed files. */
+  interface Comparison {
+    void run(List<? extends FileStatus> batch) throws IOException;
+  }
+
   private final RemoteIterator<T> store;
-  private final KnownFiles known;
+  private final Comparison comparison;
   private final List<T> uncompared = new ArrayList<>();
   private Iterator<T> compared = Collections.emptyIterator();
   private int batchSize = BATCH_MIN;
 
-  ComparedListing(RemoteIterator<T> store, KnownFiles known) {
+  ComparedListing(RemoteIterator<T> store, Comparison comparison) {
     this.store = store;
-    this.known = known;
+    this.comparison = comparison;
   }
 
   @Override
@@ -33,7 +38,7 @@ final class ComparedListing<T extends FileStatus> implements RemoteIterator<T>, 
       while (uncompared.size() < batchSize && store.hasNext()) {
         uncompared.add(store.next());
       }
-      known.listed(null, uncompared);
+      comparison.run(uncompared);
       compared = new ArrayList<>(uncompared).iterator();
       uncompared.clear();
       batchSize = Math.min(batchSize * 4, BATCH_MAX);

@@ -22,7 +22,7 @@ final class FailoverSource implements Source {
   private final Monitor monitor;
   private final IoCall<FileStatus> storeStatus;
   private final IoCall<FSDataInputStream> storeOpen;
-  /** Set if the master chose the version. Called when the store turns out not to have it. */
+  /** Set if the version came from the master or may be reused. Called when the store turns out not to have it. */
   private final Runnable onOutdated;
   private volatile Version version;
   private volatile FSDataInputStream store;

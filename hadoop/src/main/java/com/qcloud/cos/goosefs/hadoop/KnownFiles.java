@@ -132,8 +132,8 @@ final class KnownFiles {
   /** Returns whether a listing of this path may show files of a namespace with an explicit freshness. */
   boolean mayList(Path path) throws IOException {
     Route route = mounts.resolve(path);
-    return !mounts.isLoaded() || route != null && route.hasExplicitFreshness
-        || mounts.rootsIn(path).values().stream().anyMatch(root -> root.hasExplicitFreshness);
+    return !mounts.isLoaded() || route != null && route.hasExplicitFreshness()
+        || mounts.rootsIn(path).values().stream().anyMatch(root -> root.hasExplicitFreshness());
   }
 
   /**
@@ -197,6 +197,6 @@ final class KnownFiles {
   /** Returns the GooseFS path if any job may take its version from the master, whatever this job's endpoint is. */
   private String mapCompared(Path path) throws IOException {
     Route route = mounts.resolve(path);
-    return route != null && route.hasExplicitFreshness && !Refresher.isScratch(route.path) ? route.path : null;
+    return route != null && route.hasExplicitFreshness() && !Refresher.isScratch(route.path) ? route.path : null;
   }
 }

@@ -86,7 +86,7 @@ final class OpenFile {
     try {
       step(() -> {
         if (commit != null) {
-          Response response = writer.request("publishFlushed").call();
+          Response response = sendCommit("publishFlushed");
           String obstacle = response.text();
           long dueInMs = response.number();
           if (dueInMs >= 0) {
@@ -110,7 +110,7 @@ final class OpenFile {
   void publish() throws IOException {
     step(() -> {
       if (!closed) {
-        writer.request("publish").call();
+        sendCommit("publish");
       }
       cancelCommit();
       return null;
@@ -142,6 +142,14 @@ final class OpenFile {
       failure = cause;
     }
     writer.close();
+  }
+
+  private Response sendCommit(String operation) throws IOException {
+    try {
+      return writer.request(operation).call();
+    } finally {
+      TaskStatuses.OF_JVM.forget(path);
+    }
   }
 
   private void scheduleCommit(long delayMs) {

@@ -136,6 +136,8 @@ class Operations {
       return true;
     } catch (FileNotFoundException | ParentNotDirectoryException e) {
       return false;
+    } finally {
+      TaskStatuses.OF_JVM.forget(path);
     }
   }
 
@@ -183,7 +185,12 @@ class Operations {
       status(source);
       throw new FileAlreadyExistsException("cannot rename " + source + " to itself");
     }
-    session.request("rename").add(source).add(target).add(replace).call();
+    try {
+      session.request("rename").add(source).add(target).add(replace).call();
+    } finally {
+      TaskStatuses.OF_JVM.forget(source);
+      TaskStatuses.OF_JVM.forget(target);
+    }
   }
 
   static boolean isRoot(String path) {

@@ -5,12 +5,14 @@ final class Route {
   /** How the connector's endpoint compares with the namespace's. Different ones may still name one server. */
   enum StoreMatch { SAME, UNKNOWN, DIFFERENT }
 
+  /** The namespace's freshness. A duration and {@code never} are explicit, and an unknown one counts as strict. */
+  enum Freshness { DEFAULT, EXPLICIT, STRICT }
+
   final String path;
   /** The name of the namespace, or "/" for the root store. */
   final String namespace;
   final long mountId;
-  /** Whether the namespace's freshness is a duration or {@code never}. */
-  final boolean hasExplicitFreshness;
+  final Freshness freshness;
   /** Whether the master may choose the version of a file. Otherwise the connector must supply it. */
   final boolean isTrusted;
   final StoreMatch store;
@@ -19,8 +21,12 @@ final class Route {
     path = response.text();
     namespace = response.text();
     mountId = response.number();
-    hasExplicitFreshness = response.flag();
+    freshness = Freshness.values()[response.count()];
     isTrusted = response.flag();
     store = StoreMatch.valueOf(response.text());
+  }
+
+  boolean hasExplicitFreshness() {
+    return freshness == Freshness.EXPLICIT;
   }
 }
