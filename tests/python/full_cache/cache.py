@@ -4,7 +4,7 @@ import contextlib
 import dataclasses
 import json
 import tempfile
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -28,6 +28,8 @@ class Layout:
     lower_tier: float = 0
     settings: Mapping[str, object] = dataclasses.field(default_factory=dict)
     cluster_type: type[SplitCluster] = SplitCluster
+    proxy_type: type[Proxy] = Proxy
+    namespace_flags: Sequence[str] = ()
 
     def quotas(self, directory: Path) -> dict[str, object]:
         quota_bytes = self.files_per_worker * self.file_bytes
@@ -49,11 +51,11 @@ class Cache:
         self.cleanup = cleanup
         self.bucket = bucket
         self.layout = layout
-        self.proxy = cleanup.enter_context(Proxy(bucket.server.port))
+        self.proxy = cleanup.enter_context(layout.proxy_type(bucket.server.port))
         self.cluster = layout.cluster_type(directory, {**SMALL_JOURNAL, **layout.quotas(directory), **layout.settings})
         cleanup.callback(self.cluster.close)
         self.cluster.start().add_workers(layout.workers - 1)
-        self.cluster.mount("data", f"s3://{bucket.name}/", self.proxy.endpoint)
+        self.cluster.mount("data", f"s3://{bucket.name}/", self.proxy.endpoint, *layout.namespace_flags)
 
     def fill(self) -> list[File]:
         """Overfills the cache with files that are read once, and returns them."""
@@ -103,7 +105,7 @@ class Cache:
         capacity_bytes: int = sum(directory["capacityBytes"] for directory in directories)
         return used_bytes / capacity_bytes
 
-    def restart_worker(self) -> None:
-        self.cluster.stop_worker(0)
-        worker = self.cluster.start_worker_again(0)
+    def restart_worker(self, index: int = 0) -> None:
+        self.cluster.stop_worker(index)
+        worker = self.cluster.start_worker_again(index)
         eventually(lambda: worker.metric("goosefs_worker_registrations_total"), 60, "the registration")

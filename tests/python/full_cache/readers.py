@@ -6,10 +6,12 @@ import getpass
 import os
 import zlib
 from collections.abc import Iterable
+from pathlib import Path
 
 from full_cache.cache import Cache
 from full_cache.data import File
 from fuse.mount import Mount, read_and_drop_pages
+from package.staging import stage
 from s3.gateway import Endpoint, proxy_process, read
 from spark.connectors import accelerated
 from spark.gateway import Job, Jvm
@@ -26,11 +28,22 @@ class Reader(abc.ABC):
 
 
 class Official(Reader):
-    def __init__(self, cache: Cache) -> None:
-        self.fs = cache.cluster.client()
+    def __init__(self, cache: Cache, user: str | None = None) -> None:
+        self.fs = cache.cluster.client({"goosefs.security.login.username": user} if user else {})
 
     def checksum(self, file: File) -> int:
         return zlib.crc32(self.fs.read_file(f"/data/{file.key}"))
+
+
+class Package(Reader):
+    def __init__(self, cache: Cache) -> None:
+        stage()
+        from goosefs_io import GooseFileSystem
+
+        self._fs = GooseFileSystem(cache.cluster.address, skip_instance_cache=True)
+
+    def checksum(self, file: File) -> int:
+        return zlib.crc32(self._fs.cat_file(f"/data/{file.key}"))
 
 
 class Gateway(Reader):
@@ -50,20 +63,28 @@ class Gateway(Reader):
             self.s3.put_object(Bucket="data", Key=file.key, Body=file.content())
 
 
-class Mounted(Reader):
-    """Lists a directory before its first read there, which enables the prefetch of the next files."""
+class MountPoint(Reader):
+    """Lists a directory before its first read there, which enables the prefetch of the next files.
 
-    def __init__(self, cache: Cache) -> None:
-        self._mount = cache.cleanup.enter_context(Mount(cache.cluster))
+    By default it drops the kernel's pages, which could not serve the next pass over a data set of real size.
+    """
+
+    def __init__(self, path: Path, keeps_pages: bool = False) -> None:
+        self._path = path
+        self._read = Path.read_bytes if keeps_pages else read_and_drop_pages
         self._listed: set[str] = set()
 
     def checksum(self, file: File) -> int:
         directory = os.path.dirname(file.key)
         if directory not in self._listed:
-            os.listdir(self._mount / directory)
+            os.listdir(self._path / directory)
             self._listed.add(directory)
-        # The kernel could not serve the next pass over a data set of real size.
-        return zlib.crc32(read_and_drop_pages(self._mount / file.key))
+        return zlib.crc32(self._read(self._path / file.key))
+
+
+class Mounted(MountPoint):
+    def __init__(self, cache: Cache, keeps_pages: bool = False) -> None:
+        super().__init__(cache.cleanup.enter_context(Mount(cache.cluster)).path, keeps_pages)
 
 
 class Jar(Reader):

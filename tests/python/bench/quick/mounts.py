@@ -1,7 +1,8 @@
-"""Cold reads on a mount. The store's side reads the same objects with boto3."""
+"""Cold and partly cached reads on a mount. The store's side reads the same objects with boto3."""
 
 import os
 import random
+import zlib
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -10,15 +11,24 @@ import extras
 from bench.driver import content
 from bench.harness import Run, timed
 from bench.models import TENSOR_BYTES, TENSORS
+from bench.peers.comparison import start_system
 from bench.peers.results import Sample
-from bench.peers.system import Client
+from bench.peers.system import CacheConfig, Client, Work, new_path
 from bench.peers.workloads import Sampler
 from bench.quick.gateway import endpoint_of, uncached
+from full_cache.data import UNPACKED, File
+from full_cache.loaders import load, quota_in_files, upload_data_set
+from full_cache.orders import shuffled
+from full_cache.readers import MountPoint, Reader
+from full_cache.workloads import WARM_UP_EPOCHS
+from s3.gateway import read as read_object
 
 MISS_BYTES = 256 << 10
 # More misses in quick succession would start automatic warming.
 MISSES = 12
 MODEL = "model.safetensors"
+# An epoch must last about two seconds for rolling warming to recognise it.
+EPOCH_FILES = 800
 
 
 def misses(client: Client) -> Sampler:
@@ -60,7 +70,7 @@ def model(run: Run, _clients: list[Client]) -> Callable[[Client], Sampler]:
     names = list(tensors)
     random.Random(0).shuffle(names)
 
-    def load(path: Path) -> float:
+    def load_model(path: Path) -> float:
         def read_tensors() -> dict[str, Any]:
             with safetensors.safe_open(path, "numpy") as opened:
                 return {name: opened.get_tensor(name) for name in names}
@@ -83,9 +93,39 @@ def model(run: Run, _clients: list[Client]) -> Callable[[Client], Sampler]:
             if not client.mount:
                 return client.measure(lambda: download(client, key), clients=[os.getpid()])
             path = client.mount / key
-            taken = client.measure(lambda: load(path), clients=[os.getpid()])
+            taken = client.measure(lambda: load_model(path), clients=[os.getpid()])
             # Later rounds must not have to evict it.
             path.unlink()
             return taken
 
     return lambda client: lambda: sample(client)
+
+
+class Uncached(Reader):
+    def __init__(self, client: Client) -> None:
+        self._s3 = endpoint_of(client).client()
+        self._bucket = client.bucket
+
+    def checksum(self, file: File) -> int:
+        return zlib.crc32(read_object(self._s3, file.key, self._bucket))
+
+
+def large_epochs(run: Run, _clients: list[Client]) -> Callable[[Client], Sampler]:
+    """Reads shuffled epochs as fast as four loaders can. Each build gets a new cluster that holds a third of them."""
+    files = upload_data_set(run.bucket, new_path().removeprefix("/"), run.scaled(EPOCH_FILES), UNPACKED)
+    cache = CacheConfig(quota_in_files(files, 1 / 3) * UNPACKED)
+
+    def sampler(client: Client) -> Sampler:
+        if client.mount:
+            client = start_system(type(client.system), run, cache).client(Work.REMOTE_FUSE)
+        reader = MountPoint(client.mount) if client.mount else Uncached(client)
+        rng = random.Random(0)
+
+        def epoch() -> float:
+            return timed(lambda: load([reader], shuffled(rng, files), step_seconds=0))[0]
+
+        for _ in range(WARM_UP_EPOCHS if client.mount else 0):
+            epoch()
+        return lambda: client.measure(epoch, clients=[os.getpid()])
+
+    return sampler

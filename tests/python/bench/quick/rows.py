@@ -37,6 +37,10 @@ ROWS = {
             peers.ROWS["small-fuse"], title="The same on a mount of a store", work=Work.STORE_MOUNT_READ
         )
     ),
+    "epoch": Row(peers.ROWS["epoch"]),
+    "large-epoch": Row(
+        peers.Row("Epoch of 800 files of 256 KiB, a third cached, FUSE", Work.REMOTE_FUSE, mounts.large_epochs)
+    ),
     "miss-fuse": Row(peers.Row("Miss of 256 KiB, FUSE", Work.REMOTE_FUSE, peers.each(mounts.misses))),
     "model-fuse": Row(peers.Row("Cold safetensors model of 384 MiB, FUSE", Work.REMOTE_FUSE, mounts.model)),
     "direct-fuse": Row(peers.Row("Warm direct scan, FUSE", Work.FUSE_READ, peers.each(direct_scan)), peers.LARGE),
