@@ -1,4 +1,4 @@
-"""Cold loads of a model file, beside boto3's default download from the remote store."""
+"""Cold loads of a model file: by one reader, beside boto3's default download, and by several at once."""
 
 import contextlib
 import mmap
@@ -8,7 +8,7 @@ import zlib
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from bench import harness
+from bench import harness, replicas
 from bench.driver import MIB
 from bench.harness import Figure, Run, timed
 from fuse.mount import Mount, why_unavailable
@@ -142,4 +142,5 @@ def job(run: Run) -> Iterator[Figure]:
 
 
 if __name__ == "__main__":
-    harness.main({"mapped": mapped, "official": official, "streamed": streamed, "job": job})
+    one_reader = {"mapped": mapped, "official": official, "streamed": streamed, "job": job}
+    harness.main(one_reader | {"eight-mounts": replicas.on_mounts, "eight-gateway": replicas.through_gateway})
