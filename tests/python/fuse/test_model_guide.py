@@ -112,10 +112,12 @@ def test_safetensors_loads_from_a_mounted_bucket_and_then_from_its_cache(first, 
     assert not proxy.requests("GetObject")
 
 
-def test_a_read_only_mount_of_a_bucket_loads_ahead(first, bucket, user):
+def test_a_read_only_mount_of_a_bucket_loads_ahead(first, bucket, user, proxy):
     user.adopt("models", sh(user, MOUNT_BUCKET.replace("s3://bucket", f"s3://{bucket.name}")))
     sh(user, re.search("`(goosefs fs load .*?)`", PAGE.read_text())[1].replace("v2", "v1"))
-    assert cached_bytes(user, "models/llama/v1") == first.size
+    proxy.clear()
+    assert loaded_checksums(user, LOAD_FILES) == first.checksums
+    assert not proxy.requests("GetObject")
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
@@ -144,5 +146,5 @@ def test_a_new_version_is_loaded_ahead_and_the_old_one_released(first, bucket, c
     cluster.start_worker_again(0)
     sh(user, RELEASE)
     eventually(lambda: cached_bytes(user, "/models/llama/v1") == 0)
-    assert cached_bytes(user, "/models/llama/v2") == second.size
+    eventually(lambda: cached_bytes(user, "/models/llama/v2") == second.size)
     assert len(bucket.keys("models/llama/v1/")) == SHARDS
