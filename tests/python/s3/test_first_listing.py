@@ -36,6 +36,14 @@ def test_an_unknown_directory_is_listed_in_one_round_trip(start_cluster, connect
 
 
 @DEPTHS
+def test_a_directory_that_appeared_after_its_parents_listing_takes_one_round_trip(s3, bucket, proxy, options):
+    listed(s3, Delimiter="/")
+    bucket.put_many({"new/a": b"data", "new/sub/b": b"data"})
+    found = proxy.in_one_round_trip(["HeadObject", "ListObjects"], lambda: listed(s3, Prefix="new/", **options))
+    assert found == listed(bucket.client, bucket.name, Prefix="new/", **options)
+
+
+@DEPTHS
 def test_markers_and_small_pages_are_listed_as_in_the_bucket(s3, bucket, options):
     bucket.put_many({"marked/": b"", "both/": b"", "both/f": b"1", "empty": b""})
     bucket.put_many({f"paged/{number:02}": b"1" for number in range(40)})

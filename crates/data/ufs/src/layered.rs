@@ -218,6 +218,18 @@ impl Layered {
         self.core.call(Request::new(verb, key), operation).await
     }
 
+    /// Requests one page of a recursive listing.
+    async fn list_tree<'a>(
+        &'a self,
+        dir: &'a Key,
+        list: impl Fn() -> BoxFuture<'a, Result<Page, UfsError>> + Copy + Send + Sync + 'a,
+    ) -> Result<Page, UfsError> {
+        let core = &self.core;
+        let request = Request { verb: Verb::List, key: dir, cost: RequestCost::TreePage };
+        let _slot = core.listings.enter(PriorityCell::new(Priority::Reader)).await;
+        core.call(request, || core.hedged(request, list)).await
+    }
+
     /// Retries a copy. A conflict after the first attempt has an unknown outcome: an earlier attempt may have caused
     /// it.
     async fn conditional_copy<'a>(
@@ -282,11 +294,11 @@ impl UnderStore for Layered {
         self.call(Verb::List, dir, || self.inner.list(dir, after, limit)).await
     }
     async fn list_recursive(&self, dir: &Key, after: Option<&PageToken>, limit: usize) -> Result<Page, UfsError> {
-        let core = &self.core;
-        let request = Request { verb: Verb::List, key: dir, cost: RequestCost::TreePage };
-        let _slot = core.listings.enter(PriorityCell::new(Priority::Reader)).await;
-        let list = || self.inner.list_recursive(dir, after, limit);
-        core.call(request, || core.hedged(request, list)).await
+        self.list_tree(dir, || self.inner.list_recursive(dir, after, limit)).await
+    }
+    async fn list_unlisted(&self, dir: &Key, limit: usize, is_recursive: bool) -> Result<Page, UfsError> {
+        let list = || self.inner.list_unlisted(dir, limit, is_recursive);
+        if is_recursive { self.list_tree(dir, list).await } else { self.call(Verb::List, dir, list).await }
     }
     async fn read(
         &self,

@@ -436,6 +436,15 @@ impl UnderStore for ObjectStore {
         }
     }
 
+    async fn list_unlisted(&self, dir: &Key, limit: usize, is_recursive: bool) -> Result<Page, UfsError> {
+        let depth = if is_recursive { Depth::Tree } else { Depth::Level };
+        match self.bucket.hierarchy(Verb::List).await? {
+            Some(tree) if is_recursive => tree.list_recursive(dir, None, limit).await,
+            Some(tree) => tree.list(dir, None, limit).await,
+            None => list::page_unlisted(&self.bucket, &dir.to_dir(), limit, depth).await,
+        }
+    }
+
     async fn list(&self, dir: &Key, after: Option<&PageToken>, limit: usize) -> Result<Page, UfsError> {
         match self.bucket.hierarchy(Verb::List).await? {
             Some(tree) => tree.list(dir, after, limit).await,

@@ -304,6 +304,12 @@ pub trait UnderStore: Send + Sync + 'static {
         self.stat(key).await
     }
 
+    /// Returns the first page of a directory that a listing of its parent did not show, with the requests of
+    /// [`UnderStore::stat_unlisted`] if it is missing.
+    async fn list_unlisted(&self, dir: &Key, limit: usize, is_recursive: bool) -> Result<Page, UfsError> {
+        if is_recursive { self.list_recursive(dir, None, limit).await } else { self.list(dir, None, limit).await }
+    }
+
     /// Lists one level of a directory in key order. Returns at most `limit` entries, and never more than
     /// [`LIST_LIMIT_MAX`].
     ///

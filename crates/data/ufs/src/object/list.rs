@@ -97,30 +97,17 @@ pub(super) async fn page(
     {
         return Err(bucket.error(Verb::List, dir, Failure::NotFound));
     }
-    let window = Window { bucket, after, raw: &raw, depth };
-    let first = usize::from(raw.objects.first().is_some_and(|first| first.key == dir.as_str()));
-    // The next key decides whether an empty object is a directory marker. Leaving it to the next page saves a lookup.
-    let is_undecided = |last: &ObjectVersion| depth == Depth::Level && last.length == 0 && !last.key.ends_with('/');
-    let defers_last =
-        raw.more && raw.objects.len() >= VERSION_BATCH_MAX && raw.objects.last().is_some_and(is_undecided);
-    let end = raw.objects.len() - usize::from(defers_last);
-    let mut entries = stream::iter(first..end).map(|index| window.entry(index)).buffered(LOOKUPS_IN_FLIGHT);
-    let mut page = Page { has_marker: Some(first == 1), ..Page::default() };
-    let mut objects = raw.objects[first..end].iter();
-    while let (Some(entry), Some(object)) = (entries.try_next().await?, objects.next()) {
-        if !matches!(&entry, Entry::Visible(info) if info.key.as_str() == object.key) {
-            page.omitted.push(object.clone());
-        }
-        match entry {
-            Entry::Visible(info) => page.entries.push(info),
-            Entry::Invalid(key) => page.skipped.add_key(key),
-            Entry::Shadowed { key, by } => page.skipped.add(key, &format!("it is shadowed by {by} of the same name")),
-            Entry::Redundant => {}
-        }
+    Window { bucket, after, raw: &raw, depth }.page(dir).await
+}
+
+/// Like the first [`page`], but leaves a `_$folder$` marker to the next listing of the parent.
+pub(super) async fn page_unlisted(bucket: &Bucket, dir: &Key, limit: usize, depth: Depth) -> Result<Page, UfsError> {
+    bucket.check_key_length(Verb::List, dir)?;
+    let raw = bucket.scan(Verb::List, dir, depth, None, limit.clamp(1, LIST_LIMIT_MAX)).await?;
+    if raw.objects.is_empty() {
+        return Err(bucket.error(Verb::List, dir, Failure::NotFound));
     }
-    page.entries.sort_by(|a, b| a.key.cmp(&b.key));
-    page.next = raw.objects[..end].last().filter(|_| raw.more).map(|last| PageToken(last.key.clone()));
-    Ok(page)
+    Window { bucket, after: None, raw: &raw, depth }.page(dir).await
 }
 
 enum Entry<'a> {
@@ -143,6 +130,35 @@ struct Window<'a> {
 }
 
 impl<'a> Window<'a> {
+    async fn page(&self, dir: &Key) -> Result<Page, UfsError> {
+        let Window { raw, depth, .. } = *self;
+        let first = usize::from(raw.objects.first().is_some_and(|first| first.key == dir.as_str()));
+        // The next key decides whether an empty object is a directory marker. Leaving it to the next page saves a lookup.
+        let is_undecided = |last: &ObjectVersion| depth == Depth::Level && last.length == 0 && !last.key.ends_with('/');
+        let defers_last =
+            raw.more && raw.objects.len() >= VERSION_BATCH_MAX && raw.objects.last().is_some_and(is_undecided);
+        let end = raw.objects.len() - usize::from(defers_last);
+        let mut entries = stream::iter(first..end).map(|index| self.entry(index)).buffered(LOOKUPS_IN_FLIGHT);
+        let mut page = Page { has_marker: Some(first == 1), ..Page::default() };
+        let mut objects = raw.objects[first..end].iter();
+        while let (Some(entry), Some(object)) = (entries.try_next().await?, objects.next()) {
+            if !matches!(&entry, Entry::Visible(info) if info.key.as_str() == object.key) {
+                page.omitted.push(object.clone());
+            }
+            match entry {
+                Entry::Visible(info) => page.entries.push(info),
+                Entry::Invalid(key) => page.skipped.add_key(key),
+                Entry::Shadowed { key, by } => {
+                    page.skipped.add(key, &format!("it is shadowed by {by} of the same name"))
+                }
+                Entry::Redundant => {}
+            }
+        }
+        page.entries.sort_by(|a, b| a.key.cmp(&b.key));
+        page.next = raw.objects[..end].last().filter(|_| raw.more).map(|last| PageToken(last.key.clone()));
+        Ok(page)
+    }
+
     async fn entry(&self, index: usize) -> Result<Entry<'a>, UfsError> {
         let object = &self.raw.objects[index];
         let shadowed = |by| Entry::Shadowed { key: &object.key, by };

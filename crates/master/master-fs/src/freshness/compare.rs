@@ -80,9 +80,28 @@ struct Frame {
     is_recent: bool,
 }
 
+/// The beginning of a page.
+#[derive(Clone, Copy)]
+pub(super) enum Start<'a> {
+    /// After this store key, which is empty for the first page.
+    After(&'a str),
+    /// See [`ufs::UnderStore::list_unlisted`].
+    Unlisted,
+}
+
 impl Comparison {
     /// Lists up to `limit` keys after the store key `after`.
     pub async fn list(reconciler: &Reconciler, scope: &Scope, after: &str, limit: usize) -> Result<Comparison, Error> {
+        Comparison::list_from(reconciler, scope, Start::After(after), limit).await
+    }
+
+    pub(super) async fn list_from(
+        reconciler: &Reconciler,
+        scope: &Scope,
+        start: Start<'_>,
+        limit: usize,
+    ) -> Result<Comparison, Error> {
+        let after = if let Start::After(after) = start { after } else { "" };
         let (fs, store) = (&reconciler.fs, reconciler.store()?);
         let invalid = |error: ufs::KeyError| {
             Error::invalid_key(error.reason(), format!("{} is not a valid name in its store: {error}", scope.path))
@@ -91,9 +110,10 @@ impl Comparison {
         let capabilities = store.detect_capabilities().await.map_err(store_error)?;
         let (requested_at, seen) = (fs.checks.now(fs.shared()), fs.shared().applied());
         let token = (after > scope.key.as_str()).then(|| PageToken::after(after));
-        let listed = match scope.is_recursive {
-            true => store.list_recursive(&directory, token.as_ref(), limit).await,
-            false => store.list(&directory, token.as_ref(), limit).await,
+        let listed = match start {
+            Start::Unlisted => store.list_unlisted(&directory, limit, scope.is_recursive).await,
+            Start::After(_) if scope.is_recursive => store.list_recursive(&directory, token.as_ref(), limit).await,
+            Start::After(_) => store.list(&directory, token.as_ref(), limit).await,
         };
         let mut page = match listed {
             Err(error) if matches!(error.failure(), Failure::NotFound | Failure::NotDirectory) => None,

@@ -4,7 +4,7 @@
 //! answers the second question, so it is requested together with the HEAD.
 
 use super::bound::{Demand, Freshness};
-use super::compare::{Comparison, Scope};
+use super::compare::{Comparison, Scope, Start};
 use super::load::is_loaded;
 use super::missing::Absence;
 use super::recheck::ignore_refusal;
@@ -40,7 +40,7 @@ impl FileSystem {
         limit: usize,
         demand: Demand,
     ) -> Result<Prefix, Error> {
-        let Some(resolved) = self.resolve_unlisted(principal, path, demand).await? else { return Ok(Prefix::MayExist) };
+        let Some(resolved) = self.resolve_unknown(principal, path, demand).await? else { return Ok(Prefix::MayExist) };
         let reconciler = Reconciler::new(self.clone(), resolved.mount.clone());
         let Some(key) = reconciler.key(path) else { return Ok(Prefix::MayExist) };
         let Some(permit) = self.checks.request_locks.try_acquire(RequestKey::Lookup(path.clone())) else {
@@ -49,7 +49,8 @@ impl FileSystem {
         let scope = Scope { path: path.clone(), key: key.to_dir().as_str().to_owned(), is_recursive };
         let seen = self.shared().applied();
         let sent_at = self.checks.now(self.shared());
-        let Some(mut page) = self.list_unless_object(&reconciler, &key, &scope, limit).await? else {
+        let start = if is_loaded(&Status::of(resolved.clone())) { Start::Unlisted } else { Start::After("") };
+        let Some(mut page) = self.list_unless_object(&reconciler, &key, &scope, start, limit).await? else {
             return Ok(Prefix::MayExist);
         };
         if !page.ranges[0].exists {
@@ -70,9 +71,8 @@ impl FileSystem {
         Ok(Prefix::MayExist)
     }
 
-    /// Returns the known part of `path`, if the rest lies in a part of a bucket that has not been listed, and that
-    /// GooseFS is not changing.
-    async fn resolve_unlisted(
+    /// Returns the known part of `path`, if the rest lies in a part of a bucket that GooseFS is not changing.
+    async fn resolve_unknown(
         &self,
         principal: &Principal,
         path: &GfsPath,
@@ -83,11 +83,7 @@ impl FileSystem {
         if resolved.missing.is_empty() || demand.fresh == Freshness::Never || !self.loads_ranges() {
             return Ok(None);
         }
-        // A name that a listing has lacked is probably still missing, which its lookup shows with fewer requests.
-        if is_loaded(&Status::of(resolved.clone()))
-            || resolved.is_hidden()
-            || store_keys::check(path, &resolved).is_err()
-        {
+        if resolved.is_hidden() || store_keys::check(path, &resolved).is_err() {
             return Ok(None);
         }
         let mount = &resolved.mount;
@@ -105,11 +101,13 @@ impl FileSystem {
         reconciler: &Reconciler,
         key: &Key,
         scope: &Scope,
+        start: Start<'_>,
         limit: usize,
     ) -> Result<Option<Comparison>, Error> {
         let store = reconciler.store()?;
         self.shared().metrics.listed_pages.fetch_add(1, Ordering::Relaxed);
-        let requests = future::join(store.stat_version(key.as_str()), Comparison::list(reconciler, scope, "", limit));
+        let page = Comparison::list_from(reconciler, scope, start, limit);
+        let requests = future::join(store.stat_version(key.as_str()), page);
         let (object, page) = self.with_request_timeout(requests).await?;
         let object = ignore_refusal(object.map_err(|error| Error::from(store_error(error))))?;
         if !matches!(object, Some(None)) {
