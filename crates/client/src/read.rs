@@ -16,6 +16,7 @@ pub(crate) mod latency;
 mod locality;
 mod long_lived;
 mod many;
+mod opens;
 mod plan;
 mod positioned;
 mod reader;

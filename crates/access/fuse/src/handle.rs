@@ -28,6 +28,8 @@ pub(crate) struct Handle {
     pub integrity: Integrity,
     /// The kernel drops the node's pages before it uses this handle.
     pub drops_pages: AtomicBool,
+    /// Whether data has been requested through this handle, or the kernel has got a backing file for it.
+    pub has_read: AtomicBool,
     pub opened: Instant,
     pub used: Mutex<Instant>,
     pub preread: Mutex<Option<Preread>>,
@@ -83,6 +85,7 @@ impl Handles {
             open,
             integrity,
             drops_pages: AtomicBool::new(false),
+            has_read: AtomicBool::new(false),
             opened,
             used: Mutex::new(opened),
             preread: Mutex::default(),

@@ -6,6 +6,7 @@ mod bound;
 mod cache;
 mod followers;
 mod identity;
+mod kernel_reads;
 mod known_pages;
 mod link;
 mod list;
@@ -97,6 +98,7 @@ pub(crate) struct Vfs {
     refusals: refusals::Refusals,
     walks: walks::Walks,
     known_pages: known_pages::KnownPages,
+    kernel_reads: kernel_reads::KernelReads,
     /// The inodes whose creator is recorded.
     created_inodes: Mutex<BTreeSet<u64>>,
     guard: Guard,
@@ -138,6 +140,7 @@ impl Vfs {
             refusals: refusals::Refusals::default(),
             walks: walks::Walks::default(),
             known_pages: known_pages::KnownPages::new(budget.page_bytes),
+            kernel_reads: kernel_reads::KernelReads::default(),
             created_inodes: Mutex::default(),
             guard: Guard::default(),
             tree_counter: TreeCounter::default(),

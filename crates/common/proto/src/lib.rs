@@ -35,3 +35,16 @@ pub const CACHE_DISKS: u64 = 0;
 
 /// The largest file whose reads start automatic warming, and the largest that warming loads.
 pub const WARMED_FILE_BYTES_MAX: u64 = 4 << 20;
+/// The most files that one [`admin::ReportOpensRequest`] may list.
+pub const REPORTED_OPENS_MAX: usize = 8_192;
+
+impl admin::TreeHits {
+    /// Returns the containers of the tree at `root`, which is added to `all` if it is missing.
+    pub fn list_of<'a>(all: &'a mut Vec<Self>, root: &str) -> &'a mut Vec<u64> {
+        let index = all.iter().position(|hits| hits.root == root).unwrap_or(all.len());
+        if index == all.len() {
+            all.push(Self { root: root.to_owned(), containers: Vec::new() });
+        }
+        &mut all[index].containers
+    }
+}

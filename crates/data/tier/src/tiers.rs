@@ -152,6 +152,8 @@ struct Entry {
     expected_size: u64,
     /// Whether the whole block may be larger than [`Tiers::space_for`] it.
     is_oversized: bool,
+    /// Whether a user's load has included the block.
+    is_loaded: bool,
     /// The time bucket of the last access by a client.
     access_bucket: Bucket,
     accesses: AccessHistory,
@@ -601,7 +603,7 @@ impl Tiers {
         let status = if info.opens == 0 { Status::New } else { Status::Unread };
         let rank = self.adaptive.next_rank(status, info.resident_bytes);
         let is_oversized = length_max > self.space_for(info.dir, info.space);
-        let entry = Entry { info, expected_size, is_oversized, access_bucket: 0, accesses, rank };
+        let entry = Entry { info, expected_size, is_oversized, is_loaded: false, access_bucket: 0, accesses, rank };
         self.update_totals(block, &entry, true);
         self.add_to_order(block, &entry);
         let replaced = self.blocks.insert(block, entry);

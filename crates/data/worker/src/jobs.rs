@@ -39,6 +39,8 @@ pub struct TaskRunner {
     foreground: Mutex<(u64, Option<Instant>)>,
     /// The bytes that warm tasks are fetching.
     warming_bytes: AtomicU64,
+    /// The bytes that spent blocks have given up, and that no roll task has used yet.
+    yielded_bytes: Mutex<u64>,
 }
 
 /// Tasks that run, or whose results the leader has not acknowledged.
@@ -53,6 +55,7 @@ impl TaskRunner {
             wake: Notify::new(),
             foreground: Mutex::default(),
             warming_bytes: AtomicU64::new(0),
+            yielded_bytes: Mutex::new(0),
         }
     }
 

@@ -1,14 +1,16 @@
-//! goosefs.v1.Savings: the savings report, recent activity, the usage of rate limits, and clients' fallback reads.
+//! goosefs.v1.Savings: the savings report, recent activity, the usage of rate limits, and reads that no worker sees.
 
 use super::require_principal;
 use crate::background::Services;
 use master_background::savings::{PERIOD_MAX, Report, Row};
 use master_shared::config::prices::{FORMULA, Prices};
 use master_shared::error::Error;
+use proto::REPORTED_OPENS_MAX;
 use proto::admin::savings_server::Savings;
 use proto::admin::{
-    ExpectedHitRatios, GetActivityRequest, GetActivityResponse, GetRatesRequest, GetRatesResponse, GetZonesRequest,
-    GetZonesResponse, ReportFallbackRequest, ReportFallbackResponse, SavingsPrices, SavingsRequest, SavingsResponse,
+    ExpectedHitRatios, GetActivityReportRequest, GetActivityReportResponse, GetActivityRequest, GetActivityResponse,
+    GetRatesRequest, GetRatesResponse, GetZonesRequest, GetZonesResponse, ReportFallbackRequest,
+    ReportFallbackResponse, ReportOpensRequest, ReportOpensResponse, SavingsPrices, SavingsRequest, SavingsResponse,
     SavingsRow, ZoneRow,
 };
 use proto::convert::{operation_id, usage};
@@ -72,12 +74,20 @@ impl Savings for SavingsService {
     }
 
     async fn get_activity(&self, request: Request<GetActivityRequest>) -> RpcResult<GetActivityResponse> {
+        let request = request.map(|request| GetActivityReportRequest { period_ms: request.period_ms });
+        Ok(self.get_activity_report(request).await?.map(|report| report.activity.unwrap_or_default()))
+    }
+
+    async fn get_activity_report(
+        &self,
+        request: Request<GetActivityReportRequest>,
+    ) -> RpcResult<GetActivityReportResponse> {
         let caller = self.0.shared().authority.caller(&*require_principal(&request)?);
         self.0.shared().must_lead()?;
         let services = self.0.clone();
-        let request = request.into_inner();
+        let period_ms = request.get_ref().period_ms;
         // Adding up a full history takes milliseconds.
-        let report = tokio::task::spawn_blocking(move || crate::activity::report(&services, &caller, request));
+        let report = tokio::task::spawn_blocking(move || crate::activity::report(&services, &caller, period_ms));
         Ok(Response::new(report.await.map_err(|error| Status::internal(error.to_string()))??))
     }
 
@@ -91,6 +101,18 @@ impl Savings for SavingsService {
         }
         self.0.savings.ledger.add_fallback(self.0.shared(), &user, operation.map(operation_id::from_admin), &mounts);
         Ok(Response::new(ReportFallbackResponse {}))
+    }
+
+    async fn report_opens(&self, request: Request<ReportOpensRequest>) -> RpcResult<ReportOpensResponse> {
+        let principal = require_principal(&request)?;
+        self.0.shared().must_lead()?;
+        let request = request.into_inner();
+        let count: usize = request.opens.iter().map(|hits| hits.containers.len().max(1)).sum();
+        if count > REPORTED_OPENS_MAX {
+            let message = format!("a report of {count} opens exceeds the limit of {REPORTED_OPENS_MAX}; split it");
+            return Err(Error::Invalid(message).into());
+        }
+        Ok(Response::new(ReportOpensResponse { trees: self.0.jobs.report_opens(&principal, &request).await }))
     }
 }
 

@@ -267,13 +267,15 @@ impl WorkerMaster for WorkerService {
         self.require_session(&request)?;
         self.handle.shared.must_lead()?;
         let mut request = request.into_inner();
+        let worker = types::WorkerId(request.worker);
+        let trees = if request.first_reads.is_empty() { Vec::new() } else { self.jobs.followed_trees(worker) };
         for reads in std::mem::take(&mut request.first_reads) {
             if let Ok(reader) = self.principal_of(&reads.user, reads.groups.as_ref()).await {
-                self.jobs.warming.report(types::WorkerId(request.worker), reader, reads);
+                self.jobs.warming.report(worker, reader, reads);
             }
         }
         self.jobs.dispatcher.report(request);
-        Ok(Response::new(ReportTasksResponse {}))
+        Ok(Response::new(ReportTasksResponse { trees }))
     }
 
     async fn seal_copy(&self, request: Request<SealCopyRequest>) -> RpcResult<SealCopyResponse> {

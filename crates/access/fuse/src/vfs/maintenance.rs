@@ -23,7 +23,8 @@ impl Vfs {
             self.authorize_open_files(),
             self.keep_session(),
             self.commit_logs(),
-            self.follow_identity()
+            self.follow_identity(),
+            self.report_kernel_reads()
         );
     }
 

@@ -168,7 +168,9 @@ impl Vfs {
         }
         let mut content = node.content.write().await;
         let backing = Box::pin(self.backing(&self.client(caller), &node, &mut content.passthrough)).await;
-        let opened = self.opened(&self.add_handle(caller, node.clone(), flags, false), flags);
+        let handle = self.add_handle(caller, node.clone(), flags, false);
+        handle.has_read.store(backing.is_some() || preread.is_some(), Relaxed);
+        let opened = self.opened(&handle, flags);
         Ok(if backing.is_some() {
             Opened { flags: opened.flags & FopenFlags::FOPEN_NOFLUSH, backing, ..opened }
         } else {
@@ -263,6 +265,7 @@ impl Vfs {
         self.note_use(&handle);
         let mut outcome = self.unlock_all(node, |holder| holder.handle == id.0).await;
         if !handle.open.is_writable {
+            self.kernel_reads.record(&handle);
             self.handles.close(&handle, &self.records);
             if node.state.lock().handles == 0 {
                 self.release_unused(node, &mut *node.content.write().await);

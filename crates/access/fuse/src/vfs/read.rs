@@ -15,6 +15,7 @@ use fuser::{Errno, FileHandle};
 use std::ops::Range;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use tokio::sync::RwLockReadGuard;
 
 const READ_AHEAD: StreamPolicy =
@@ -45,6 +46,7 @@ impl Vfs {
         let ReadRequest { handle, offset, size, is_direct } = request;
         let handle = self.handles.get(handle)?;
         self.note_use(&handle);
+        handle.has_read.store(true, Relaxed);
         self.check_integrity(&handle)?;
         self.check_file_locks(&handle).await?;
         // With direct I/O, the kernel does not ask for the length.

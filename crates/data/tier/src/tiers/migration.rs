@@ -107,10 +107,10 @@ impl Tiers {
         let Some(info) = self.get(from).filter(|info| info.stage == Stage::Committed && self.get(to).is_none()) else {
             return false;
         };
-        let Entry { is_oversized, access_bucket, rank, .. } = self.blocks[&from];
+        let Entry { is_oversized, is_loaded, access_bucket, rank, .. } = self.blocks[&from];
         self.remove(from);
         let info = BlockInfo { class: Class::Evictable, reserved_bytes: 0, opens: 0, is_extra: false, ..info };
-        let entry = Entry { info, expected_size: 0, is_oversized, access_bucket, accesses, rank };
+        let entry = Entry { info, expected_size: 0, is_oversized, is_loaded, access_bucket, accesses, rank };
         self.update_totals(to, &entry, true);
         self.add_to_order(to, &entry);
         self.blocks.insert(to, entry);

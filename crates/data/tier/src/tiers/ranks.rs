@@ -1,8 +1,8 @@
 //! Applies the adaptive policy to a worker's directories and namespaces.
 
 use super::{Class, NamespaceIndex, Tiers};
-use crate::access::AccessEvent;
-use crate::evict::{Ageing, Eviction, Mode, Pool, Rules, ShareStatus, Status, StatusBytes, Urgency};
+use crate::access::{AccessEvent, AccessKind};
+use crate::evict::{Ageing, Eviction, Mode, Pool, Rank, Rules, ShareStatus, Status, StatusBytes, Urgency};
 use types::{BlockId, DirIndex};
 
 /// A namespace replaces its own blocks once it is within 1/N of its maximum share.
@@ -45,12 +45,45 @@ impl Tiers {
             self.first_reads.push_back(self.adaptive.now);
         }
         let rank = self.adaptive.record(event, entry.rank, &pool, oldest_age);
+        if event.what == AccessKind::Loaded {
+            self.mark_loaded(event.block);
+        }
         if entry.is_in_order() || rank.status != entry.rank.status {
             self.update_entry(event.block, |entry| entry.rank = rank);
         } else if let Some(entry) = self.blocks.get_mut(&event.block) {
             // A warm read changes no total and no order.
             entry.rank = rank;
         }
+    }
+
+    pub(super) fn mark_loaded(&mut self, block: BlockId) {
+        if let Some(entry) = self.blocks.get_mut(&block) {
+            entry.is_loaded = true;
+        }
+    }
+
+    /// Makes `block` the next victim, so that another can take its place through [`Tiers::keep`]. Returns its bytes.
+    ///
+    /// Returns 0 and changes nothing if the block is pinned or loaded, or if it has no lasting place to give up.
+    pub fn yield_place(&mut self, block: BlockId) -> u64 {
+        let Some(entry) = self.blocks.get(&block).copied() else { return 0 };
+        let is_kept_by_user = entry.info.class != Class::Evictable || entry.is_loaded;
+        let is_leaving = entry.info.is_extra || matches!(entry.rank.status, Status::Rejected | Status::Passing);
+        let evicts_rejected_first = self.is_adaptive(entry.info.space) && self.mode() != Mode::Open;
+        if is_kept_by_user || is_leaving || !evicts_rejected_first {
+            return 0;
+        }
+        // The newest rejected block outside the window leaves first.
+        let time = self.rules(Some(entry.info.space)).window_start.saturating_sub(1);
+        self.update_entry(block, |entry| entry.rank = Rank { status: Status::Rejected, time, repeats: 0 });
+        entry.info.resident_bytes
+    }
+
+    /// Ranks `block` as reused data that has just been read.
+    pub fn keep(&mut self, block: BlockId) {
+        self.adaptive.history.forget(block);
+        let rank = self.adaptive.next_rank(Status::Reused, 0);
+        self.update_entry(block, |entry| entry.rank = rank);
     }
 
     pub fn mode(&self) -> Mode {

@@ -7,6 +7,8 @@ use types::BlockId;
 
 /// No worker reaches this time, and sums of a few such times cannot overflow.
 const TIME_MAX: u64 = 1 << 60;
+/// A second row with this status marks a block that a user has loaded. Releases that do not know it skip the row.
+const LOADED: u8 = u8::MAX;
 
 /// A part of the saved order. Parts are stored on disk: do not add or reorder fields without a new format.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -57,6 +59,7 @@ impl Tiers {
         for (block, entry) in self.blocks.after(cursor.last_block).take(limit) {
             let Rank { status, time, .. } = entry.rank;
             part.cached.push(CachedBlock { block: block.to_wire(), status: status as u8, time });
+            part.cached.extend(entry.is_loaded.then(|| CachedBlock { block: block.to_wire(), status: LOADED, time }));
             cursor.last_block = Some(*block);
         }
         for (&key, &tick) in history.ticks.after(cursor.last_key).take(limit) {
@@ -80,6 +83,9 @@ impl Tiers {
             }
             for CachedBlock { block, status, time } in part.cached {
                 let Some(block) = BlockId::from_wire(block) else { continue };
+                if status == LOADED {
+                    self.mark_loaded(block);
+                }
                 let Some(&status) = Status::ALL.get(usize::from(status)) else { continue };
                 self.update_entry(block, |entry| entry.rank = Rank { status, time: time.min(part.now), repeats: 0 });
                 restored.push(block);

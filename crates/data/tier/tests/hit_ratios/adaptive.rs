@@ -342,6 +342,42 @@ fn warming_replaces_cold_blocks_that_are_far_smaller_than_its_own() {
 }
 
 #[test]
+fn a_burst_of_replacements_evicts_only_the_blocks_that_yielded() {
+    let mut full = FullCache::new(Filler::Scanned);
+    let hot = full.data_set(30);
+    let data = full.data_set(200);
+    full.train(|full| full.read(&hot) + full.read_shuffled(&data));
+    let (cached, uncached): (Vec<_>, Vec<_>) =
+        data.iter().map(|number| block(*number)).partition(|block| full.cache.tiers.get(*block).is_some());
+    let yielded: Vec<_> = cached.iter().filter(|block| full.cache.tiers.yield_place(**block) > 0).take(20).collect();
+    assert_eq!(yielded.len(), 20);
+    for block in &uncached[..20] {
+        full.cache.access(*block, BLOCK_BYTES, Some(AccessKind::Warmed));
+        full.cache.tiers.keep(*block);
+    }
+    full.cache.tiers.check_invariants();
+    let is_cached = |block: &&types::BlockId| full.cache.tiers.get(**block).is_some();
+    assert_eq!(uncached.iter().filter(is_cached).count(), 20);
+    // The few blocks that were about to leave anyway may have gone first.
+    assert!(yielded.iter().copied().filter(is_cached).count() <= 3);
+    assert_eq!(full.read(&hot), 0.0);
+}
+
+#[test]
+fn neither_a_pinned_nor_a_loaded_block_yields_even_after_a_restart() {
+    let mut full = FullCache::new(Filler::Scanned);
+    let data = full.data_set(3);
+    full.put(&data[..1], AccessKind::Loaded);
+    full.read(&data);
+    full.restart();
+    let tiers = &mut full.cache.tiers;
+    tiers.set_class(block(data[1]), Class::Pinned);
+    let yielded: Vec<u64> = data.iter().map(|number| tiers.yield_place(block(*number))).collect();
+    assert_eq!(yielded, [0, 0, BLOCK_BYTES]);
+    assert_eq!(tiers.yield_place(block(data[2])), 0, "a place is given up only once");
+}
+
+#[test]
 fn restored_order_continues_a_training() {
     let mut full = FullCache::new(Filler::Scanned);
     let data = full.data_set(200);

@@ -64,6 +64,16 @@ impl BlockStore {
         tiers.was_evicted(block) && !tiers.may_warm_again(namespace, bytes)
     }
 
+    /// See [`tier::Tiers::yield_place`].
+    pub fn yield_place(&self, block: BlockId) -> u64 {
+        self.inner.state.lock().tiers.yield_place(block)
+    }
+
+    /// See [`tier::Tiers::keep`].
+    pub fn keep(&self, block: BlockId) {
+        self.inner.state.lock().tiers.keep(block);
+    }
+
     /// Returns whether the cache has space for a client's hint to load a block of `length` bytes.
     pub fn has_space_for_hint(&self, block: BlockId, length: u64) -> bool {
         let hinted_bytes = self.prefetch_budget().unread_loads() * length;

@@ -50,6 +50,10 @@ pub async fn execute(runner: &TaskRunner, task: JobTask) -> Result<TaskResult, W
         Some(Action::Warm(block)) => {
             result = TaskResult { id, ..Box::pin(warming::load(runner, &task.caller, block_id(block)?)).await? };
         }
+        Some(Action::Roll(roll)) => {
+            let roll = warming::roll(runner, &task.caller, block_id(roll.due)?, block_id(roll.spent)?);
+            result = TaskResult { id, ..Box::pin(roll).await? };
+        }
         Some(Action::Evict(block)) => task.evict(block_id(block)?).await?,
         Some(Action::ReportBlocks(_)) => runner.service.report_waiters.wait_until_reported(REPORT_TIMEOUT).await,
         None => return Err(WorkerError::Refused("this worker does not know the task; upgrade it".to_owned())),

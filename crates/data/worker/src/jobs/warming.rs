@@ -1,9 +1,10 @@
-//! The worker's part of automatic warming: it reports first reads, and loads blocks in place of cold data.
+//! The worker's part of automatic warming: it reports reads, and loads blocks in place of cold or spent data.
 
 use super::TaskRunner;
 use super::task::block_length;
 use crate::error::WorkerError;
-use crate::read::{BlockRead, ReadSpec};
+use crate::master_client::resolve::ResolvedFile;
+use crate::read::{BlockRead, ReadSpec, Reads};
 use proto::internal::{ObjectHeaders, ReportTasksRequest, TaskResult, WarmOutcome};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -33,7 +34,10 @@ pub async fn report_reads(runner: &TaskRunner) {
         log.added.notified().await;
         sleep(REPORT_DELAY).await;
         let request = ReportTasksRequest { worker: runner.worker(), results: Vec::new(), first_reads: log.take() };
-        if !request.first_reads.is_empty() && Box::pin(runner.link().report_tasks(&request)).await.is_ok() {
+        if !request.first_reads.is_empty()
+            && let Ok(response) = Box::pin(runner.link().report_tasks(&request)).await
+        {
+            log.follow(&response.trees);
             // A job that the report starts need not wait for a heartbeat.
             runner.wake.notify_one();
         }
@@ -42,14 +46,9 @@ pub async fn report_reads(runner: &TaskRunner) {
 
 /// Caches a block if the admission rules accept it and there is spare space or cold data. Cancel-safe.
 pub async fn load(runner: &TaskRunner, caller: &Principal, block: BlockId) -> Result<TaskResult, WorkerError> {
-    let result = |outcome: WarmOutcome| TaskResult { warm_outcome: outcome.into(), ..TaskResult::default() };
     let reads = &runner.service.reads;
-    let file = reads.resolver.for_read(caller, block.container()).await?;
+    let Some(file) = resolve_uncached(reads, caller, block).await? else { return Ok(result(WarmOutcome::Skipped)) };
     let bytes = block_length(&file, block);
-    reads.fetcher.wait_for_fetches(block).await;
-    if reads.store.resident_bytes(block) == Some(bytes) || !reads.may_prefetch(&file, block) {
-        return Ok(result(WarmOutcome::Skipped));
-    }
     let reserved_bytes = runner.warming_bytes.fetch_add(bytes, Ordering::SeqCst) + bytes;
     let _reservation = Reservation { total: &runner.warming_bytes, bytes };
     if !reads.store.may_warm(file.mount, reserved_bytes) {
@@ -60,10 +59,62 @@ pub async fn load(runner: &TaskRunner, caller: &Principal, block: BlockId) -> Re
     }
     // The headers from an earlier load may be outdated.
     reads.fetcher.take_headers(block);
-    let spec = ReadSpec { is_load: true, is_warming: true, ..ReadSpec::whole(block) };
-    BlockRead::open(Arc::clone(reads), caller.clone(), spec).await?.load().await?;
-    reads.fetcher.wait_for_fetches(block).await;
+    fetch(reads, caller, block).await?;
     let headers = reads.fetcher.take_headers(block);
     let headers = headers.map(|headers| ObjectHeaders { values: headers.into_iter().collect() });
     Ok(TaskResult { headers, ..result(WarmOutcome::Loaded) })
+}
+
+/// Caches `due` in the place of `spent`. Cancel-safe.
+///
+/// Files differ in size, so space that one task leaves over is passed on to the next. That includes the space of a
+/// fetch that fails, and a failing store therefore cannot drain the cache.
+pub async fn roll(
+    runner: &TaskRunner,
+    caller: &Principal,
+    due: BlockId,
+    spent: BlockId,
+) -> Result<TaskResult, WorkerError> {
+    let reads = &runner.service.reads;
+    let Some(file) = resolve_uncached(reads, caller, due).await? else {
+        return Ok(TaskResult { keeps_spent: true, ..result(WarmOutcome::Skipped) });
+    };
+    let bytes = block_length(&file, due);
+    let keeps_spent = {
+        let mut yielded_bytes = runner.yielded_bytes.lock();
+        let has_space = *yielded_bytes >= bytes;
+        if !has_space {
+            // The fetch reserves its space at once. Without a victim of its own, it would evict other data.
+            *yielded_bytes += reads.store.yield_place(spent);
+        }
+        let Some(rest) = yielded_bytes.checked_sub(bytes) else { return Ok(result(WarmOutcome::Full)) };
+        *yielded_bytes = rest;
+        has_space
+    };
+    fetch(reads, caller, due).await.inspect_err(|_| *runner.yielded_bytes.lock() += bytes)?;
+    reads.store.keep(due);
+    Ok(TaskResult { keeps_spent, ..result(WarmOutcome::Loaded) })
+}
+
+/// Returns the file of a block, unless the block is cached or the admission rules refuse it.
+async fn resolve_uncached(
+    reads: &Reads,
+    caller: &Principal,
+    block: BlockId,
+) -> Result<Option<Arc<ResolvedFile>>, WorkerError> {
+    let file = reads.resolver.for_read(caller, block.container()).await?;
+    reads.fetcher.wait_for_fetches(block).await;
+    let is_cached = reads.store.resident_bytes(block) == Some(block_length(&file, block));
+    Ok((!is_cached && reads.may_prefetch(&file, block)).then_some(file))
+}
+
+async fn fetch(reads: &Arc<Reads>, caller: &Principal, block: BlockId) -> Result<(), WorkerError> {
+    let spec = ReadSpec { is_load: true, is_warming: true, ..ReadSpec::whole(block) };
+    BlockRead::open(Arc::clone(reads), caller.clone(), spec).await?.load().await?;
+    reads.fetcher.wait_for_fetches(block).await;
+    Ok(())
+}
+
+fn result(outcome: WarmOutcome) -> TaskResult {
+    TaskResult { warm_outcome: outcome.into(), ..TaskResult::default() }
 }

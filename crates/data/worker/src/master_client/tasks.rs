@@ -19,10 +19,12 @@ impl MasterLink {
         Ok(self.call_with_session(verb, self.timeout + POLL_HOLD, attempt).await?.into_inner())
     }
 
-    pub async fn report_tasks(&self, message: &wire::ReportTasksRequest) -> Result<(), WorkerError> {
+    pub async fn report_tasks(
+        &self,
+        message: &wire::ReportTasksRequest,
+    ) -> Result<wire::ReportTasksResponse, WorkerError> {
         let verb = "report tasks to the master";
-        self.call(verb, message, |mut client, request| async move { client.report_tasks(request).await }).await?;
-        Ok(())
+        self.call(verb, message, |mut client, request| async move { client.report_tasks(request).await }).await
     }
 
     pub async fn seal_copy(&self, message: wire::SealCopyRequest) -> Result<(), WorkerError> {

@@ -283,7 +283,7 @@ impl State {
             let rank = queue.waiting.iter().find(|(_, task)| is_allowed(task)).map(|(rank, _)| *rank);
             let has_slot = |rank: &Rank| {
                 let (Reverse(priority), _) = rank;
-                let is_warming = matches!(queue.waiting[rank].message.action, Some(Action::Warm(_)));
+                let is_warming = matches!(queue.waiting[rank].message.action, Some(Action::Warm(_) | Action::Roll(_)));
                 let slots = if is_warming { slots.max(request.warming_slots as usize) } else { slots };
                 queue.running.values().filter(|task| task.priority >= *priority).count() < slots
             };

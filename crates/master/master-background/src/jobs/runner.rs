@@ -267,29 +267,34 @@ impl<'a> Context<'a> {
     }
 }
 
+/// Returns a task that runs with the permissions of `principal`.
+pub async fn task_of(fs: &FileSystem, principal: &Principal, action: Action) -> JobTask {
+    let groups = asserted_groups(fs, principal).await;
+    JobTask {
+        // Random, so that a result meant for an earlier leader matches no task.
+        id: fs.shared().entropy.next_u64(),
+        user: principal.user.clone(),
+        groups,
+        bytes_per_second: None,
+        action: Some(action),
+    }
+}
+
+/// Returns a user's groups if they differ from this master's mapping, as those of an OIDC token do.
+async fn asserted_groups(fs: &FileSystem, Principal { user, groups, .. }: &Principal) -> Option<AssertedGroups> {
+    if user.is_empty() {
+        return None;
+    }
+    let mapped = fs.shared().groups.lookup(user).await;
+    (mapped[..] != groups[..]).then(|| AssertedGroups { names: groups.clone() })
+}
+
 impl Context<'_> {
     /// Runs a task on a worker, with the permissions of the user who submitted the job.
     pub async fn on_worker(&self, worker: WorkerId, action: Action, bytes: u64) -> Result<TaskResult, Failure> {
-        let groups = self.asserted_groups().await;
-        let task = JobTask {
-            // Random, so that a result meant for an earlier leader matches no task.
-            id: self.fs.shared().entropy.next_u64(),
-            user: self.principal.user.clone(),
-            groups,
-            bytes_per_second: self.spec.bytes_per_second.filter(|_| bytes > 0),
-            action: Some(action),
-        };
-        self.tasks.run(worker, task, bytes).await
-    }
-
-    /// Returns the submitter's groups if they differ from this master's mapping, as those of an OIDC token do.
-    async fn asserted_groups(&self) -> Option<AssertedGroups> {
-        let Principal { user, groups, .. } = &self.principal;
-        if user.is_empty() {
-            return None;
-        }
-        let mapped = self.fs.shared().groups.lookup(user).await;
-        (mapped[..] != groups[..]).then(|| AssertedGroups { names: groups.clone() })
+        let task = task_of(self.fs, &self.principal, action).await;
+        let bytes_per_second = self.spec.bytes_per_second.filter(|_| bytes > 0);
+        self.tasks.run(worker, JobTask { bytes_per_second, ..task }, bytes).await
     }
 
     /// Proposes a log entry on behalf of the user who submitted the job.

@@ -1,13 +1,19 @@
-//! Starts a load job for a tree in which a user keeps missing small files. See `design/prefetching.md`.
+//! Finds the trees in which a user keeps missing small files. See `design/prefetching.md`.
 //!
-//! Only the job is journaled. A new leader ends it, and the readers' next misses start another.
+//! A load job fetches the rest of such a tree. If it does not fit, [`rolling`] fetches ahead of later epochs. Only the
+//! job is journaled. A new leader ends it, and the readers' next misses start another.
 
+mod followed;
 mod misses;
+mod passes;
+mod rolling;
 mod tree;
+mod window;
 
 pub use tree::Tree;
 
 use super::{Jobs, PRIORITY_MAX};
+use followed::FollowedTrees;
 use master_shared::Shared;
 use master_shared::error::Error;
 use master_shared::timers::yield_now;
@@ -15,12 +21,13 @@ use master_shared::yielding::ENTRIES_PER_STEP;
 use meta::{JobSpec, JobWork, LEVEL_WARMING, Limit};
 use misses::{Miss, Misses};
 use parking_lot::Mutex;
+use proto::admin::ReportOpensRequest;
 use proto::internal::FirstReads;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
-use types::{ContainerId, GfsPath, MountId, OperationId, Principal, WorkerId};
+use types::{ContainerId, GfsPath, MountId, OperationId, Principal, Right, WorkerId};
 
 /// No other automatic job has this priority, so it identifies a warming job.
 const PRIORITY: i32 = -PRIORITY_MAX;
@@ -39,12 +46,21 @@ pub struct Warming {
     reports: Mutex<Vec<Report>>,
     reported: Notify,
     trees: Mutex<Vec<Arc<Tree>>>,
+    followed: FollowedTrees,
 }
 
 struct Report {
     worker: WorkerId,
     principal: Principal,
     reads: FirstReads,
+}
+
+/// The lists of [`FirstReads`] whose files are looked up.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FirstRead {
+    Warmed,
+    Missed,
+    MissedWithoutSpace,
 }
 
 /// One user in one namespace, on any number of hosts.
@@ -82,6 +98,47 @@ impl Warming {
     }
 }
 
+impl Jobs {
+    /// Returns the roots of the trees whose hits `worker` should report.
+    pub fn followed_trees(&self, worker: WorkerId) -> Vec<String> {
+        let zone = zone_to_warm(self.fs.shared(), worker);
+        self.warming.followed.roots(zone.as_deref()).iter().map(GfsPath::to_string).collect()
+    }
+
+    /// Records a mount's opens. If there are none, returns the followed trees that `principal` may read.
+    pub async fn report_opens(&self, principal: &Principal, request: &ReportOpensRequest) -> Vec<String> {
+        let shared = self.fs.shared();
+        let followed = &self.warming.followed;
+        let zone = request.zone.as_deref().filter(|_| has_zone_caches(shared));
+        let caller = self.fs.caller(principal);
+        let may_read = |root: &GfsPath| {
+            let Ok(Ok(status)) = shared.read_any(|read| meta::status(read, &caller, root)) else { return false };
+            caller.check(Right::READ, &status.spot.inode, root).is_ok()
+        };
+        if request.opens.is_empty() {
+            return followed.roots(zone).into_iter().filter(may_read).map(|root| root.to_string()).collect();
+        }
+        for hits in &request.opens {
+            if let Some(tree) = followed.at(&hits.root, zone).filter(|tree| may_read(&tree.root)) {
+                tree.record_hits(principal, &hits.containers, shared.clock.monotonic()).await;
+            }
+        }
+        followed.changed.notify_one();
+        Vec::new()
+    }
+}
+
+fn has_zone_caches(shared: &Shared) -> bool {
+    shared.config.caches_per_zone && shared.feature_level() >= meta::LEVEL_ZONES
+}
+
+fn zone_to_warm(shared: &Shared, worker: WorkerId) -> Option<String> {
+    if !has_zone_caches(shared) {
+        return None;
+    }
+    shared.registry.lock().get(worker)?.zone().map(str::to_owned)
+}
+
 pub fn is_warming(spec: &JobSpec) -> bool {
     spec.automatic && spec.priority == PRIORITY
 }
@@ -93,11 +150,17 @@ pub async fn stopped(shared: &Shared, tree: Option<&Tree>) {
     }
 }
 
-/// Handles reports for as long as it is polled.
+/// Warms trees for as long as it is polled.
 pub async fn run(jobs: &Jobs) {
     let warming = &jobs.warming;
     warming.trees.lock().clear();
     warming.reports.lock().clear();
+    warming.followed.clear();
+    futures::join!(handle_reports(jobs), rolling::run(jobs));
+}
+
+async fn handle_reports(jobs: &Jobs) {
+    let warming = &jobs.warming;
     let mut detector = Detector { jobs, misses: BTreeMap::new() };
     loop {
         if warming.trees.lock().is_empty() {
@@ -140,54 +203,90 @@ impl Detector<'_> {
         if self.jobs.fs.shared().feature_level() < LEVEL_WARMING {
             return Ok(());
         }
-        let zone = self.zone_to_warm(*worker);
+        let shared = self.jobs.fs.shared();
+        let followed = &self.jobs.warming.followed;
+        let zone = zone_to_warm(shared, *worker);
+        // An epoch ends with hits and the next begins mostly with misses, so this order keeps the two apart.
+        for hits in &reads.hits {
+            if let Some(tree) = followed.at(&hits.root, zone.as_deref()) {
+                tree.record_hits(principal, &hits.containers, shared.clock.monotonic()).await;
+            }
+        }
+        let lists = [
+            (&reads.warmed, FirstRead::Warmed),
+            (&reads.missed, FirstRead::Missed),
+            (&reads.missed_without_space, FirstRead::MissedWithoutSpace),
+        ];
         let mut readers = BTreeSet::new();
-        for (containers, is_miss) in [(&reads.warmed, false), (&reads.missed, true)] {
+        for (containers, read) in lists {
             for batch in containers.chunks(ENTRIES_PER_STEP) {
                 for container in batch {
-                    readers.extend(self.record(&principal.user, zone.as_deref(), ContainerId(*container), is_miss));
+                    readers.extend(self.record(principal, zone.as_deref(), ContainerId(*container), read));
                 }
                 yield_now().await;
             }
         }
+        followed.changed.notify_one();
         for reader in readers {
-            while let Some(root) = self.misses.get(&reader).and_then(Misses::find_tree)
-                && self.may_start(principal)?
+            while let Some(misses) = self.misses.get_mut(&reader)
+                && let Some(root) = misses.find_tree()
             {
-                self.start(principal, &reader, root).await?;
+                let misses = misses.take(&root);
+                self.follow(principal, &reader, &root, &misses);
+                let has_space = 2 * misses.iter().filter(|miss| miss.has_space).count() > misses.len();
+                if has_space && self.may_start(principal)? {
+                    self.start(principal, &reader, root, &misses).await?;
+                }
             }
         }
         Ok(())
     }
 
-    fn zone_to_warm(&self, worker: WorkerId) -> Option<String> {
+    /// Credits a read to its trees. Returns the reader if the read was remembered as a miss outside a job's tree.
+    fn record(
+        &mut self,
+        principal: &Principal,
+        zone: Option<&str>,
+        container: ContainerId,
+        read: FirstRead,
+    ) -> Option<Reader> {
         let shared = self.jobs.fs.shared();
-        if !shared.config.caches_per_zone || shared.feature_level() < meta::LEVEL_ZONES {
-            return None;
-        }
-        shared.registry.lock().get(worker)?.zone().map(str::to_owned)
-    }
-
-    /// Credits a read to its tree. Returns the reader if the read was remembered as a miss instead.
-    fn record(&mut self, user: &str, zone: Option<&str>, container: ContainerId, is_miss: bool) -> Option<Reader> {
-        let shared = self.jobs.fs.shared();
+        let warming = &self.jobs.warming;
         let status = shared.read_any(|read| meta::by_container(read, container)).ok()??;
         if !tree::is_eligible(&status) {
             return None;
         }
         let at = shared.clock.monotonic();
         let bytes = super::runner::length(&status);
-        let reader = Reader { user: user.to_owned(), mount: status.spot.mount, zone: zone.map(str::to_owned) };
-        if let Some(tree) = self.jobs.warming.tree_above(&reader, &status.spot.path) {
-            tree.credit(bytes, at);
+        let is_miss = read != FirstRead::Warmed;
+        let has_space = read != FirstRead::MissedWithoutSpace;
+        if is_miss && let Some(tree) = warming.followed.above(&status.spot.path, zone) {
+            tree.state.lock().read_by(principal, at).record_miss(container, bytes, at);
+        }
+        let reader = Reader { user: principal.user.clone(), mount: status.spot.mount, zone: zone.map(str::to_owned) };
+        if let Some(tree) = warming.tree_above(&reader, &status.spot.path) {
+            if has_space {
+                tree.credit(bytes, at);
+            }
             return None;
         }
         if !is_miss || (self.misses.len() >= READERS_MAX && !self.misses.contains_key(&reader)) {
             return None;
         }
         let directory = status.spot.path.parent()?;
-        self.misses.entry(reader.clone()).or_default().add(Miss { container, directory, bytes, at });
+        self.misses.entry(reader.clone()).or_default().add(Miss { container, directory, bytes, at, has_space });
         Some(reader)
+    }
+
+    /// Starts to follow the passes over a tree. The misses that revealed it are the beginning of the first pass.
+    fn follow(&self, principal: &Principal, reader: &Reader, root: &GfsPath, misses: &[Miss]) {
+        let followed = &self.jobs.warming.followed;
+        if followed.at(root.as_str(), reader.zone.as_deref()).is_none() {
+            let now = self.jobs.fs.shared().clock.monotonic();
+            let tree = followed.add(root.clone(), reader.zone.clone(), principal, now);
+            let passes = &mut tree.state.lock().passes;
+            misses.iter().for_each(|miss| passes.record_miss(miss.container, miss.bytes, now));
+        }
     }
 
     /// Returns whether the limits on jobs allow this user another one.
@@ -206,11 +305,11 @@ impl Detector<'_> {
         Ok(limit.is_none_or(|limit| limit > submitted + own as u64))
     }
 
-    async fn start(&mut self, principal: &Principal, reader: &Reader, root: GfsPath) -> Result<(), Error> {
+    async fn start(&self, principal: &Principal, reader: &Reader, root: GfsPath, misses: &[Miss]) -> Result<(), Error> {
         let shared = self.jobs.fs.shared();
         let token = OperationId(shared.entropy.next_u128());
         let tree = Tree::new(reader.clone(), root.clone(), token);
-        for miss in self.misses.get_mut(reader).map(|misses| misses.take(&root)).unwrap_or_default() {
+        for miss in misses {
             tree.credit(miss.bytes, miss.at);
         }
         self.jobs.warming.trees.lock().push(Arc::new(tree));

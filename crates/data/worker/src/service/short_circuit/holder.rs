@@ -8,6 +8,7 @@ use crate::block_store::Lease;
 use crate::master_client::resolve::ResolvedFile;
 use crate::metrics::namespaces::{Backing, NamespaceStats};
 use crate::read::Reads;
+use crate::read::first_reads::Found;
 use crate::under_store::fetch::FileLayout;
 use proto::internal::LeasedRange;
 use rpc::{LeaseHolder, LeaseUse};
@@ -146,8 +147,9 @@ impl Drop for LeasedBlock {
             self.lease.record_read(0..bytes.min(PASSES_MAX * self.cached_bytes), self.missed_bytes.min(bytes));
         }
         // Only now is it known whether the file was read whole.
-        if self.is_first_reader && bytes >= self.cached_bytes {
-            self.reads.report_first_read(&self.caller, &self.file, false);
+        if bytes >= self.cached_bytes {
+            let found = if self.is_first_reader { Found::Warmed } else { Found::Cached };
+            self.reads.report_whole_read(&self.caller, &self.file, found);
         }
     }
 }

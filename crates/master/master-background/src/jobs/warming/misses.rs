@@ -14,6 +14,8 @@ pub struct Miss {
     pub directory: GfsPath,
     pub bytes: u64,
     pub at: Monotonic,
+    /// Whether the worker had space for a warming job.
+    pub has_space: bool,
 }
 
 /// The misses, oldest first.
@@ -72,7 +74,7 @@ mod tests {
 
     fn miss(container: u64, directory: &str) -> Miss {
         let directory = GfsPath::parse(directory).expect("a path");
-        Miss { container: ContainerId(container), directory, bytes: 1, at: Monotonic::default() }
+        Miss { container: ContainerId(container), directory, bytes: 1, at: Monotonic::default(), has_space: true }
     }
 
     /// Returns the trees that `count` misses start, if the miss with each number is in `directory(number)`.

@@ -1,11 +1,11 @@
 //! A tree that is being warmed: the allowance that its reader has earned, and the loads that spend it.
 
 use super::Reader;
+use super::window::StoreWindow;
 use crate::jobs::load::is_cacheable;
 use crate::jobs::pool::Pool;
 use crate::jobs::runner::{Context, Outcome, is_persisted, length};
 use crate::jobs::walk::Visit;
-use master_shared::Shared;
 use meta::Status;
 use parking_lot::Mutex;
 use proto::WARMED_FILE_BYTES_MAX;
@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::task::coop::unconstrained;
-use types::{BlockId, GfsPath, Monotonic, OperationId, RateKind, Right, WorkerId};
+use types::{BlockId, GfsPath, Monotonic, OperationId, Right, WorkerId};
 
 /// Each byte that is read allows the job to load this many.
 const BYTES_PER_BYTE: usize = 8;
@@ -25,8 +25,6 @@ const ENTRIES_PER_FILE: usize = 64;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a tree that is still being read gets no new job after its job has ended or was canceled.
 const RESTART_DELAY: Duration = Duration::from_secs(600);
-/// Under a limit on the store, the tasks in flight need at most this long of it. Readers' misses queue behind them.
-const WINDOW_US: u32 = 100_000;
 
 pub struct Tree {
     pub(super) reader: Reader,
@@ -37,8 +35,7 @@ pub struct Tree {
     bytes: Semaphore,
     /// One permit for each entry that may still be visited.
     entries: Semaphore,
-    /// One permit for each microsecond of [`WINDOW_US`] that no task has taken.
-    window: Semaphore,
+    window: StoreWindow,
     state: Mutex<State>,
 }
 
@@ -68,7 +65,7 @@ impl Tree {
             token,
             bytes: Semaphore::new(0),
             entries: Semaphore::new(0),
-            window: Semaphore::new(WINDOW_US as usize),
+            window: StoreWindow::default(),
             state: Mutex::default(),
         }
     }
@@ -118,7 +115,7 @@ impl Tree {
         context.fs.caller(&context.principal).check(Right::READ, &resolved.inode, &resolved.path).ok()?;
         let permits = u32::try_from(bytes).ok().filter(|_| is_eligible(status))?;
         let allowance = unconstrained(self.bytes.acquire_many(permits)).await.ok()?;
-        let _window = unconstrained(self.window.acquire_many(self.cost_us(shared, bytes))).await.ok()?;
+        let _window = self.window.enter(shared, self.reader.mount, bytes).await?;
         let worker = self.choose_worker(context, block, bytes)?;
         // A task that fails or is withdrawn may have fetched its bytes.
         allowance.forget();
@@ -136,16 +133,6 @@ impl Tree {
         }
         self.bytes.add_permits(permits as usize);
         None
-    }
-
-    /// Returns how long the limits on the store take to allow one fetch of `bytes`, up to [`WINDOW_US`].
-    fn cost_us(&self, shared: &Shared, bytes: u64) -> u32 {
-        let cost_us = |kind: RateKind, amount: u64| {
-            let per_second = shared.rates.limits.per_second(self.reader.mount, kind);
-            per_second.map_or(0, |per_second| amount.saturating_mul(1_000_000) / per_second.max(1))
-        };
-        let longest_us = cost_us(RateKind::StoreBandwidth, bytes).max(cost_us(RateKind::StoreRequests, 1));
-        u32::try_from(longest_us).unwrap_or(WINDOW_US).min(WINDOW_US)
     }
 
     /// Returns the worker that readers will ask for a block, unless it is full or the block is cached by now.

@@ -1,0 +1,220 @@
+//! Follows the passes of a reader over one tree, and knows which files an epoch has read and has yet to read.
+//!
+//! A long run of repeated reads starts the next pass. A pass was an epoch if it read mostly the files of the pass before
+//! it. This module does no IO and reads no clock.
+
+use master_shared::yielding::ENTRIES_PER_STEP;
+use roaring::RoaringTreemap as Files;
+use std::collections::BTreeMap;
+use std::task::Poll;
+use std::time::Duration;
+use types::{ContainerId, Monotonic, WorkerId};
+
+/// Reads of a file within one or two of these periods count as one, as when ranks read in step.
+const SAME_READ_PERIOD: Duration = Duration::from_millis(250);
+/// A run lasts while all but 1/N of its files are repeats. An epoch may read a few files that the last one dropped.
+const RUN_TOLERANCE_DIVISOR: u64 = 8;
+/// A run starts the next pass once it has this many files, and 1/N of the files of the current pass.
+const RUN_FILES_MIN: u64 = 16;
+const RUN_FILES_DIVISOR: u64 = 16;
+/// An epoch shares this percentage of its files with the previous pass.
+const SHARED_PERCENT_MIN: u64 = 75;
+/// At most 1/N of its files recur within it.
+const FREQUENT_DIVISOR: u64 = 8;
+
+#[derive(Default)]
+pub struct Passes {
+    previous: Files,
+    current: Counted,
+    /// The latest reads, for as long as nearly all of them are repeats.
+    run: Counted,
+    /// The files of `run` that the current pass had read before.
+    repeats: Counted,
+    /// The files that recur within the current pass, such as a validation set.
+    frequent: Files,
+    /// Those of the previous pass. They are left to the eviction policy.
+    frequent_before: Files,
+    recent: Recent,
+    /// The hits of this pass whose place has not been offered to another file.
+    spent: Files,
+    /// The files of the previous epoch that have not been considered for a fetch. It is empty after any other pass.
+    due: Files,
+    /// Files that were taken from `due`, by the worker that would cache them.
+    due_by_worker: BTreeMap<WorkerId, Files>,
+    missed_bytes: u64,
+    rolled_bytes: u64,
+    /// The bytes that the last pass without rolling missed.
+    allowance_bytes: u64,
+    /// Whether the last whole pass needed nothing from the store.
+    fits: bool,
+}
+
+/// A set with its size, which a bitmap would have to add up.
+#[derive(Default)]
+struct Counted {
+    files: Files,
+    count: u64,
+}
+
+impl Counted {
+    fn insert(&mut self, file: u64) -> bool {
+        let is_new = self.files.insert(file);
+        self.count += u64::from(is_new);
+        is_new
+    }
+}
+
+/// The files that were counted in this [`SAME_READ_PERIOD`] and in the one before it.
+#[derive(Default)]
+struct Recent {
+    period: u128,
+    newer: Files,
+    older: Files,
+}
+
+impl Recent {
+    /// Returns whether a read counts.
+    fn admit(&mut self, file: u64, now: Monotonic) -> bool {
+        let period = now.0.as_nanos() / SAME_READ_PERIOD.as_nanos();
+        if period > self.period {
+            let newer = std::mem::take(&mut self.newer);
+            self.older = if period == self.period + 1 { newer } else { Files::new() };
+            self.period = period;
+        }
+        !self.older.contains(file) && self.newer.insert(file)
+    }
+}
+
+impl Passes {
+    pub fn record_hit(&mut self, file: ContainerId, now: Monotonic) {
+        if self.record(file.0, now) && !self.frequent_before.contains(file.0) {
+            self.spent.insert(file.0);
+        }
+    }
+
+    pub fn record_miss(&mut self, file: ContainerId, bytes: u64, now: Monotonic) {
+        if self.record(file.0, now) {
+            self.missed_bytes += bytes;
+        }
+    }
+
+    /// Returns whether the read counts.
+    fn record(&mut self, file: u64, now: Monotonic) -> bool {
+        if !self.recent.admit(file, now) {
+            return false;
+        }
+        self.run.insert(file);
+        if !self.current.insert(file) {
+            self.repeats.insert(file);
+        }
+        if (self.run.count - self.repeats.count) * RUN_TOLERANCE_DIVISOR > self.run.count {
+            self.frequent |= std::mem::take(&mut self.repeats).files;
+            self.run = Counted::default();
+        } else if self.run.count >= RUN_FILES_MIN + self.current.count / RUN_FILES_DIVISOR {
+            self.end_pass();
+        }
+        true
+    }
+
+    /// Ends the current pass. Its last run is the beginning of the next one.
+    fn end_pass(&mut self) {
+        let ended = std::mem::replace(&mut self.current, std::mem::take(&mut self.run));
+        let shared = ended.files.intersection_len(&self.previous);
+        let is_epoch = 100 * shared >= SHARED_PERCENT_MIN * ended.count.max(self.previous.len())
+            && self.frequent.len() <= shared / FREQUENT_DIVISOR;
+        self.due = if is_epoch { &ended.files - &self.frequent } else { Files::new() };
+        self.due_by_worker.clear();
+        self.previous = ended.files;
+        self.repeats = Counted::default();
+        self.frequent_before = std::mem::take(&mut self.frequent);
+        self.spent &= &self.current.files;
+        self.spent -= &self.frequent_before;
+        if self.rolled_bytes == 0 {
+            self.allowance_bytes = self.missed_bytes;
+        }
+        self.fits = self.missed_bytes + self.rolled_bytes == 0;
+        self.missed_bytes = 0;
+        self.rolled_bytes = 0;
+    }
+
+    pub fn fits(&self) -> bool {
+        self.fits
+    }
+
+    /// Returns whether this pass follows an epoch, and has files and allowance left.
+    pub fn may_roll(&self) -> bool {
+        let has_due = !self.due.is_empty() || self.due_by_worker.values().any(|files| !files.is_empty());
+        has_due && self.missed_bytes + self.rolled_bytes < self.allowance_bytes
+    }
+
+    /// Removes and returns a cached file that this pass has read.
+    pub fn take_spent(&mut self) -> Option<ContainerId> {
+        pop(&mut self.spent).map(ContainerId)
+    }
+
+    /// Removes and returns a file that this pass has yet to read, and that `place` assigns to `worker`. `place` returns
+    /// `None` for a file that needs no fetch. `Pending` means that the search has taken a while, and must be repeated.
+    pub fn take_due(
+        &mut self,
+        worker: WorkerId,
+        place: impl Fn(ContainerId) -> Option<WorkerId>,
+    ) -> Poll<Option<ContainerId>> {
+        for _ in 0..ENTRIES_PER_STEP {
+            let Some(file) = self.due_by_worker.get_mut(&worker).and_then(pop).or_else(|| pop(&mut self.due)) else {
+                return Poll::Ready(None);
+            };
+            let file = ContainerId(file);
+            if self.current.files.contains(file.0) {
+                continue;
+            }
+            match place(file) {
+                Some(owner) if owner == worker => return Poll::Ready(Some(file)),
+                Some(owner) => self.put_back(owner, file),
+                None => {}
+            }
+        }
+        Poll::Pending
+    }
+
+    /// Reverses [`Passes::take_due`].
+    pub fn put_back(&mut self, worker: WorkerId, file: ContainerId) {
+        self.due_by_worker.entry(worker).or_default().insert(file.0);
+    }
+
+    /// Counts a fetch against the allowance.
+    pub fn charge(&mut self, bytes: u64) {
+        self.rolled_bytes += bytes;
+    }
+
+    /// Reverses [`Passes::charge`] for a fetch that was not sent.
+    pub fn refund(&mut self, bytes: u64) {
+        self.rolled_bytes = self.rolled_bytes.saturating_sub(bytes);
+    }
+
+    /// Returns an upper estimate of the memory that the sets use.
+    pub fn memory_bytes(&self) -> u64 {
+        let counted = [&self.current, &self.run, &self.repeats].map(|counted| &counted.files);
+        let recent = [&self.recent.newer, &self.recent.older];
+        let others = [&self.previous, &self.frequent, &self.frequent_before, &self.spent, &self.due];
+        let sets = counted.into_iter().chain(recent).chain(others).chain(self.due_by_worker.values());
+        sets.flat_map(Files::bitmaps).map(|(_, bitmap)| memory_bytes(bitmap)).sum()
+    }
+}
+
+/// Removes the lowest id. Ids mostly follow the order of a listing, as unshuffled readers do.
+fn pop(files: &mut Files) -> Option<u64> {
+    files.min().filter(|file| files.remove(*file))
+}
+
+fn memory_bytes(bitmap: &roaring::RoaringBitmap) -> u64 {
+    /// The header and the smallest allocation of a bitmap, or of one of its containers.
+    const OVERHEAD_BYTES: u64 = 128;
+    const BITSET_BYTES: u64 = 8 << 10;
+    let statistics = bitmap.statistics();
+    OVERHEAD_BYTES * u64::from(statistics.n_containers + 1)
+        + BITSET_BYTES * u64::from(statistics.n_bitset_containers)
+        + statistics.n_bytes_array_containers
+}
+
+#[cfg(test)]
+mod tests;
