@@ -74,7 +74,7 @@ pub use store::{
 };
 pub use tags::{TAGS_HEADER, Tags, decode_tags, encode_tags, set_tags_header};
 pub use target::{StoreSelection, StoreTarget, keep_address, names_profile};
-pub use upload::{Reservation, SpillFile, UploadBuffers, UploadLog, UploadRecord, UploadRecorder};
+pub use upload::{CleanupSchedule, Reservation, SpillFile, UploadBuffers, UploadLog, UploadRecord, UploadRecorder};
 pub use uri::{Scheme, StoreUri};
 pub use verify::{Verified, sample_files};
 pub use version::{CopySource, FOLDER_SUFFIX, ObjectVersion, VERSION_BATCH_MAX, VersionPage};

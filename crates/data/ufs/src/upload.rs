@@ -4,7 +4,7 @@ mod records;
 
 use crate::key::Key;
 use async_trait::async_trait;
-pub use records::{UploadRecord, UploadRecorder};
+pub use records::{CleanupSchedule, UploadRecord, UploadRecorder};
 use std::fs::File;
 use std::{fmt, io};
 

@@ -2,13 +2,8 @@
 
 use crate::stores::Stores;
 use std::path::PathBuf;
-use std::time::Duration;
-use types::{Backoff, ErrorKind, MountId};
-use ufs::{Key, UploadRecord};
-
-const INTERVAL: Duration = Duration::from_secs(600);
-/// Delays after consecutive rounds that left a record.
-const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), INTERVAL);
+use types::{ErrorKind, MountId};
+use ufs::{CleanupSchedule, Key, UploadRecord};
 
 impl Stores {
     /// Returns the directory that holds the records of this master's multipart copies.
@@ -18,23 +13,19 @@ impl Stores {
 
     /// Aborts interrupted copies now and then periodically, on the leader and on standbys. Never returns.
     pub async fn abort_interrupted_copies_forever(&self) {
-        let mut failures: u32 = 0;
+        let mut schedule = CleanupSchedule::default();
         loop {
             let is_done = !self.shared.holds_store_changes() && self.abort_interrupted_copies().await;
-            self.shared.sleep(if is_done { INTERVAL } else { BACKOFF.delay(failures) }).await;
-            failures = if is_done { 0 } else { failures.saturating_add(1) };
+            self.shared.sleep(schedule.next_delay(is_done)).await;
         }
     }
 
     /// Returns false if an abort must be tried again. The directory holds a few small files, so it is read inline.
     async fn abort_interrupted_copies(&self) -> bool {
-        let Ok(entries) = std::fs::read_dir(self.copy_records_dir()) else { return true };
-        let paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
+        let Ok(records) = UploadRecord::find_abandoned(&self.copy_records_dir()) else { return true };
         let mut is_done = true;
-        for path in paths {
-            if let Some(record) = UploadRecord::read_abandoned(&path) {
-                is_done &= self.abort_copy(&record).await && std::fs::remove_file(path).is_ok();
-            }
+        for (path, record) in records {
+            is_done &= self.abort_copy(&record).await && std::fs::remove_file(path).is_ok();
         }
         is_done
     }

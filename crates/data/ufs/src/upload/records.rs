@@ -12,10 +12,13 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use tokio::task::spawn_blocking;
-use types::MountId;
+use types::{Backoff, MountId};
 
 const FILE_PREFIX: &str = "upload-";
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(600);
+const CLEANUP_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), CLEANUP_INTERVAL);
 
 /// A multipart upload in progress, as stored on disk.
 #[derive(Serialize, Deserialize)]
@@ -69,8 +72,13 @@ impl UploadLog for UploadRecorder {
 }
 
 impl UploadRecord {
-    /// Reads the record at `path`, unless that is another kind of file or its upload is running. Blocking.
-    pub fn read_abandoned(path: &Path) -> Option<UploadRecord> {
+    /// Returns the records in `dir` whose uploads are not running, by their paths. Blocking.
+    pub fn find_abandoned(dir: &Path) -> io::Result<BTreeMap<PathBuf, UploadRecord>> {
+        let paths = fs::read_dir(dir)?.flatten().map(|entry| entry.path());
+        Ok(paths.filter_map(|path| UploadRecord::read_abandoned(&path).map(|record| (path, record))).collect())
+    }
+
+    fn read_abandoned(path: &Path) -> Option<UploadRecord> {
         path.file_name()?.to_str()?.strip_prefix(FILE_PREFIX)?;
         let file = File::options().read(true).write(true).open(path).ok()?;
         file.try_lock().ok()?;
@@ -88,5 +96,20 @@ impl UploadRecord {
         File::open(dir)?.sync_all()?;
         let (file, path) = file.keep()?;
         Ok(LockedFile { _file: file, path })
+    }
+}
+
+/// Decides when a server next looks for abandoned uploads.
+#[derive(Default)]
+pub struct CleanupSchedule {
+    failures: u32,
+}
+
+impl CleanupSchedule {
+    /// Returns the delay after a cleanup. It is shorter if part of the cleanup must be retried.
+    pub fn next_delay(&mut self, is_done: bool) -> Duration {
+        let delay = if is_done { CLEANUP_INTERVAL } else { CLEANUP_BACKOFF.delay(self.failures) };
+        self.failures = if is_done { 0 } else { self.failures.saturating_add(1) };
+        delay
     }
 }

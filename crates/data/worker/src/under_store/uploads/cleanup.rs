@@ -9,17 +9,12 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tracing::{info, warn};
-use types::{Backoff, Clock, ErrorKind, MountId, UnixMs};
-use ufs::UploadRecord;
+use types::{Clock, ErrorKind, MountId, UnixMs};
+use ufs::{CleanupSchedule, UploadRecord};
 
-/// Time between cleanups.
-const INTERVAL: Duration = Duration::from_secs(600);
-/// Delays after consecutive failed cleanups.
-const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), INTERVAL);
 /// Temporary files modified within this time may belong to a running upload of any worker.
 const SWEEP_AGE_MS: i64 = 24 * 60 * 60 * 1000;
 /// File name prefix of the empty files that remember, across restarts, which mounts were written.
@@ -33,12 +28,10 @@ enum Leftover {
 impl Uploads {
     /// Cleans up now and then periodically, until the future is dropped.
     pub async fn run_cleanup(self: Arc<Uploads>, mounts: Arc<Mounts>, clock: Arc<dyn Clock>) {
-        let mut failures: u32 = 0;
+        let mut schedule = CleanupSchedule::default();
         loop {
             let is_done = self.clean(&mounts, clock.unix()).await;
-            let delay = if is_done { INTERVAL } else { BACKOFF.delay(failures) };
-            failures = if is_done { 0 } else { failures.saturating_add(1) };
-            let _ = timeout(delay, self.new_mount.notified()).await;
+            let _ = timeout(schedule.next_delay(is_done), self.new_mount.notified()).await;
         }
     }
 
@@ -109,14 +102,13 @@ fn scan(dir: &Path, written: &BTreeSet<MountId>) -> io::Result<Vec<(PathBuf, Lef
     for mount in written {
         File::create(dir.join(format!("{MOUNT_PREFIX}{}", mount.0)))?;
     }
-    let mut leftovers = Vec::new();
+    let uploads = UploadRecord::find_abandoned(dir)?;
+    let mut leftovers: Vec<_> = uploads.into_iter().map(|(path, record)| (path, Leftover::Upload(record))).collect();
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         if let Some(mount) = name.strip_prefix(MOUNT_PREFIX).and_then(|id| id.parse().ok()) {
             leftovers.push((path, Leftover::TemporaryFiles(MountId(mount))));
-        } else if let Some(record) = UploadRecord::read_abandoned(&path) {
-            leftovers.push((path, Leftover::Upload(record)));
         }
     }
     Ok(leftovers)
