@@ -191,3 +191,10 @@ def test_lookups_in_a_directory_share_its_listing(start_cluster, proxy):
     proxy.clear()
     assert all(fs.exists(f"/data/d/{number:03}") for number in range(200))
     assert requests(proxy) == "13H 1L"
+
+
+def test_load_metadata_does_not_call_a_file_a_directory(cluster, bucket):
+    bucket.put("d/f", b"x")
+    for flags in [], ["-R", "-F"]:
+        assert cluster.cli("fs", "loadMetadata", *flags, "/data/d/f") == "/data/d/f is loaded: 1 file\n"
+        assert cluster.cli("fs", "loadMetadata", *flags, "/data/d") == "/data/d is loaded: 1 directory\n"

@@ -56,7 +56,12 @@ async fn load_tree(args: &Args, fs: &FileSystem, root: &GfsPath) -> CommandResul
     }
     let loaded = bar.position();
     bar.finish_and_clear();
-    println!("{root} is loaded: {loaded} {}", if loaded == 1 { "directory" } else { "directories" });
+    let noun = match loaded {
+        1 if fs.status_with(root, Freshness::KNOWN).await?.folder => "directory",
+        1 => "file",
+        _ => "directories",
+    };
+    println!("{root} is loaded: {loaded} {noun}");
     Ok(unreadable.exit_code())
 }
 
