@@ -11,8 +11,8 @@ use proto::admin::{
     ChangeMembersRequest, CheckStoresRequest, CheckpointNowRequest, CompactMetastoreRequest, CompactMetastoreResponse,
     DamagedFile, DamagedFilesRequest, ElectRequest, EvictionReportResponse, MasterInfoRequest, MetadataReportRequest,
     MetadataReportResponse, ProveStoreRequest, ProveStoreResponse, QuarantinedFile, QuarantinedRequest,
-    ReloadSettingsResponse, RequestReportRequest, SettingWarning, SettingWarningsRequest, SkippedKeysRequest,
-    SkippedKeysResponse, StoreFailure,
+    ReloadSettingsResponse, RequestReportRequest, RequestReportResponse, SettingWarning, SettingWarningsRequest,
+    SkippedKeysRequest, SkippedKeysResponse, StoreFailure,
 };
 use proto::grpc::block::{
     GetCapacityBytesPOptions, GetUsedBytesPOptions, GetWorkerLostStoragePOptions, GetWorkerReportPOptions, WorkerRange,
@@ -228,13 +228,13 @@ impl FileSystem {
         response.map_err(|status| Error::refused("report on", subject(), &status))
     }
 
-    /// Returns the store requests that a worker's recent reads would have needed, by percent of its capacity. Errors:
-    /// Unimplemented for a worker before 0.7.0.
+    /// Returns the store requests that a worker's recent reads would need at other capacities, and the reads that
+    /// waited. Errors: Unimplemented for a worker before 0.7.0.
     #[doc(hidden)]
-    pub async fn request_report(&self, worker: &WorkerStatus) -> Result<BTreeMap<u32, u64>> {
+    pub async fn request_report(&self, worker: &WorkerStatus) -> Result<RequestReportResponse> {
         let call = |service| async move {
             let report = WorkerAdminClient::new(service).request_report(RequestReportRequest {}).await?;
-            Ok(report.into_inner().requests.into_iter().collect())
+            Ok(report.into_inner())
         };
         self.shared.workers.call(worker, call).await.map_err(|status| Error::refused("call", "the worker", &status))
     }

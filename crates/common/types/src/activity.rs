@@ -16,12 +16,16 @@ macro_rules! activity {
         #[serde(rename_all = "camelCase")]
         pub struct Activity {
             $(#[doc = $help] pub $field: u64,)*
+            /// Whether `waited_reads` is too low, because a server before 0.7.0 has counted some of the reads.
+            #[serde(skip)]
+            pub lacks_waited_reads: bool,
         }
 
         impl AddAssign for Activity {
             #[inline]
             fn add_assign(&mut self, other: Activity) {
                 $(self.$field = self.$field.saturating_add(other.$field);)*
+                self.lacks_waited_reads |= other.lacks_waited_reads;
             }
         }
     };
@@ -29,6 +33,7 @@ macro_rules! activity {
 
 activity! {
     reads "Reads of a block, or of a part of one";
+    waited_reads "The part of `reads` that started or joined a fetch from the under store";
     cache_bytes "Bytes that were cache hits";
     prefetched_bytes "Bytes read for the first time after a prefetch or a load had cached them";
     store_bytes "Bytes that a worker fetched from the under store for the read";
@@ -67,6 +72,18 @@ impl Activity {
     /// Returns the hits' share of the bytes, from 0 to 1, or `None` if nothing was read.
     pub fn hit_ratio(&self) -> Option<f64> {
         (self.bytes() > 0).then(|| self.cache_bytes as f64 / self.bytes() as f64)
+    }
+
+    /// Returns `waited_reads`, unless it is incomplete.
+    pub fn known_waited_reads(&self) -> Option<u64> {
+        (!self.lacks_waited_reads).then_some(self.waited_reads)
+    }
+
+    /// Returns the share of the reads that waited, from 0 to 1, or `None` if it is unknown or nothing was read.
+    pub fn waited_share(&self) -> Option<f64> {
+        // A long read can begin before the period, and wait within it.
+        let waited_reads = self.known_waited_reads()?.min(self.reads);
+        (self.reads > 0).then(|| waited_reads as f64 / self.reads as f64)
     }
 
     /// Measures how busy a part of `total` is: the largest of its shares of the bytes, the reads and the waits.

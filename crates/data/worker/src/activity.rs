@@ -73,6 +73,7 @@ impl ActivityRecorder {
             user: row.user,
             directory: row.directory.as_str().to_owned(),
             counts: Some(convert::activity::to_wire(row.activity)),
+            waited_reads: Some(row.activity.waited_reads),
         });
         WorkerActivity { rows: rows.collect(), stores: mounts.take_loads(), saturation: self.saturation.take() }
     }

@@ -61,6 +61,7 @@ metrics! {
         read_prefetched_bytes "read_prefetched_bytes" "Bytes that clients read for the first time after a prefetch or load; they are no hits";
         read_store_bytes "read_store_bytes" "Bytes sent to readers from an under store on a cache miss";
         read_streams "read_streams" "Read streams opened";
+        waited_reads "waited_reads" "Client reads that started or joined a fetch from an under store";
         lent_blocks "lent_blocks" "Blocks leased to local clients for short-circuit reads";
         lent_bytes "lent_bytes" "Bytes of blocks leased for short-circuit reads";
         read_failures "read_failures" "Read streams that ended with an error";

@@ -7,10 +7,11 @@ use master_shared::activity::HISTORY;
 use master_shared::error::Error;
 use master_ufs::ledger::Advice;
 use meta::Caller;
-use proto::admin::{GetActivityRequest, GetActivityResponse, HitRatioAtSize, NamedActivity};
+use proto::admin::{GetActivityReportResponse, GetActivityResponse, HitRatioAtSize, NamedActivity};
 use proto::convert;
+use std::collections::HashMap;
 use std::time::Duration;
-use types::{Activity, ActivityTable, GfsPath};
+use types::{Activity, ActivityRow, ActivityTable, GfsPath};
 
 /// Among many directories, one is listed by itself if it has 1/N of the bytes, the reads or the waits.
 const RESOLUTION: usize = 32;
@@ -19,12 +20,8 @@ const ROWS_MAX: usize = 100;
 /// Workers report once a second, so a shorter period would overstate the rates.
 const PERIOD_MIN: Duration = Duration::from_secs(1);
 
-pub(crate) fn report(
-    services: &Services,
-    caller: &Caller,
-    request: GetActivityRequest,
-) -> Result<GetActivityResponse, Error> {
-    let period = if request.period_ms == 0 { HISTORY } else { Duration::from_millis(request.period_ms) };
+pub(crate) fn report(services: &Services, caller: &Caller, period_ms: u64) -> Result<GetActivityReportResponse, Error> {
+    let period = if period_ms == 0 { HISTORY } else { Duration::from_millis(period_ms) };
     if period > HISTORY {
         let message = "the history covers 5 minutes; `goosefs fsadmin report savings` covers longer periods";
         return Err(Error::Invalid(message.to_owned()));
@@ -43,24 +40,45 @@ pub(crate) fn report(
         users.add(&row.user, &GfsPath::root(), row.activity);
     }
     directories.summarize(RESOLUTION);
-    Ok(GetActivityResponse {
+    let directories = Listing::of(&directories, |row| row.directory.as_str());
+    let users = Listing::of(&users, |row| row.user.as_str());
+    let total = recent.table.total();
+    let activity = GetActivityResponse {
         period_ms: Activity::micros((now - recent.start).max(PERIOD_MIN)) / 1_000,
         only_user: only_user.map(str::to_owned),
-        total: Some(convert::activity::to_wire(recent.table.total())),
-        directories: directories
-            .rows()
-            .iter()
-            .take(ROWS_MAX)
-            .map(|row| named(row.directory.as_str(), row.activity))
-            .collect(),
-        users: users.rows().iter().take(ROWS_MAX).map(|row| named(&row.user, row.activity)).collect(),
+        total: Some(convert::activity::to_wire(total)),
+        directories: directories.rows,
+        users: users.rows,
         diagnoses: diagnosis::diagnose(shared, &history, &services.savings.ledger, estimates)?,
         hit_ratios: estimates.into_iter().flat_map(hit_ratios).collect(),
+    };
+    Ok(GetActivityReportResponse {
+        activity: Some(activity),
+        waited_reads: total.known_waited_reads(),
+        waited_reads_by_directory: directories.waited_reads,
+        waited_reads_by_user: users.waited_reads,
     })
 }
 
-fn named(name: &str, activity: Activity) -> NamedActivity {
-    NamedActivity { name: name.to_owned(), counts: Some(convert::activity::to_wire(activity)) }
+/// The busiest rows of a table, as a report lists them.
+#[derive(Default)]
+struct Listing {
+    rows: Vec<NamedActivity>,
+    waited_reads: HashMap<String, u64>,
+}
+
+impl Listing {
+    fn of(table: &ActivityTable, name_of: fn(&ActivityRow) -> &str) -> Listing {
+        let mut listing = Listing::default();
+        for row in table.rows().iter().take(ROWS_MAX) {
+            let name = name_of(row).to_owned();
+            if let Some(waited_reads) = row.activity.known_waited_reads() {
+                listing.waited_reads.insert(name.clone(), waited_reads);
+            }
+            listing.rows.push(NamedActivity { name, counts: Some(convert::activity::to_wire(row.activity)) });
+        }
+        listing
+    }
 }
 
 fn hit_ratios(estimates: Advice) -> [HitRatioAtSize; 4] {

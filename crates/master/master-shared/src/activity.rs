@@ -39,7 +39,7 @@ impl ActivityHistory {
         self.update(now, |interval| {
             for row in &report.rows {
                 let directory = GfsPath::parse(&row.directory).unwrap_or_else(|_| GfsPath::root());
-                interval.table.add(&row.user, &directory, convert::activity::from_wire(row.counts));
+                interval.table.add(&row.user, &directory, convert::activity::from_wire(row.counts, row.waited_reads));
             }
             report.stores.iter().for_each(|load| interval.add_load(load));
             if let Some(saturation) = report.saturation.as_ref().filter(|it| **it != Saturation::default()) {

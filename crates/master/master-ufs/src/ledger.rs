@@ -89,7 +89,8 @@ impl Ledger {
             let reported = usage::from_wire(*usage);
             if let Ok(Some(mounted)) = shared.read_any(|read| meta::mount(read, MountId(*mount))) {
                 let reads = reported.direct_requests;
-                let activity = Activity { reads, direct_bytes: reported.fallback_bytes, ..Activity::default() };
+                let direct_bytes = reported.fallback_bytes;
+                let activity = Activity { reads, waited_reads: reads, direct_bytes, ..Activity::default() };
                 shared.record_activity(user, &mounted.path, activity);
             }
             self.meter(shared, MountId(*mount)).add(Usage {

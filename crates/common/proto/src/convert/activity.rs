@@ -19,10 +19,13 @@ pub fn to_wire(activity: Activity) -> ActivityCounts {
     }
 }
 
-pub fn from_wire(counts: Option<ActivityCounts>) -> Activity {
+/// `waited_reads` travels beside `counts`, which the client library exposes and which therefore cannot grow.
+pub fn from_wire(counts: Option<ActivityCounts>, waited_reads: Option<u64>) -> Activity {
     let counts = counts.unwrap_or_default();
     Activity {
         reads: counts.reads,
+        waited_reads: waited_reads.unwrap_or(0),
+        lacks_waited_reads: waited_reads.is_none() && counts.reads > 0,
         cache_bytes: counts.cache_bytes,
         prefetched_bytes: counts.prefetched_bytes,
         store_bytes: counts.store_bytes,

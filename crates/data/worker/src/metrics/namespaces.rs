@@ -279,6 +279,11 @@ impl Namespaces {
         self.table.lock().entries.iter().map(|entry| (entry.mount, entry.stats.usage.total())).collect()
     }
 
+    /// Returns the clients' reads in all namespaces since the worker started.
+    pub fn read_count(&self) -> u64 {
+        self.table.lock().entries.iter().map(|entry| entry.stats.reads.get()).sum()
+    }
+
     /// Charges each namespace for holding its blocks for `seconds`, and the others for the rest of the capacity.
     pub fn charge(&self, seconds: u64, capacity_bytes: u64, held_bytes: impl Fn(NamespaceIndex) -> u64) {
         let table = self.table.lock();

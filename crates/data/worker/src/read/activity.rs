@@ -51,6 +51,7 @@ impl BlockRead {
         };
         self.record(Activity {
             reads: u64::from(!self.has_returned_bytes()),
+            waited_reads: u64::from(outcome == CacheOutcome::Miss && !self.stats.has_waited()),
             cache_bytes: bytes - missed.bytes,
             ..source
         });

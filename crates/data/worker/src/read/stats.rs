@@ -48,6 +48,11 @@ impl ReadStats {
             waiting_since: None,
         }
     }
+
+    /// Returns whether any chunk so far has come from a fetch that the read started or joined.
+    pub(super) fn has_waited(&self) -> bool {
+        self.outcome == CacheOutcome::Miss
+    }
 }
 
 impl BlockRead {
@@ -118,13 +123,16 @@ impl BlockRead {
     pub(super) fn count_read(&self) {
         if self.has_returned_bytes() && self.is_for_client() {
             self.stats.namespace.count_reads(1, self.stats.missed_bytes == 0, self.backing());
+            if self.stats.has_waited() {
+                self.reads.metrics.waited_reads.inc();
+            }
         }
     }
 
     /// Passes a client's read of a block that the cache has admitted to automatic warming.
     pub(super) fn record_first_read(&self) {
         if self.has_returned_bytes() && self.lease.is_some() && self.is_for_client() {
-            let is_miss = self.stats.outcome == CacheOutcome::Miss;
+            let is_miss = self.stats.has_waited();
             self.reads.record_first_read(&self.caller, &self.file, self.spec.offset..self.next_offset, is_miss);
         }
     }

@@ -5,9 +5,10 @@ use super::{Output, REFRESH_INTERVAL, advice};
 use crate::cmd::{CommandResult, Context};
 use crate::output;
 use client::FileSystem;
-use proto::admin::{GetActivityResponse, NamedActivity};
+use proto::admin::{Diagnosis, HitRatioAtSize, NamedActivity};
 use proto::convert;
 use serde_json::{Value, json};
+use std::collections::HashMap;
 use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
@@ -21,10 +22,52 @@ const SINGLE_PERIOD: Duration = Duration::from_secs(60);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The lines of the live view that show no directory or user.
 const FIXED_LINES: usize = 9;
-const HEADER: [[&str; 10]; 2] = [
-    ["", "READS", "", "CACHE", "PREFETCH", "STORE", "STORE", "RECHECK", "LIMIT", "CACHE"],
-    ["DIRECTORY", "/s", "HITS", "/s", "/s", "/s", "WAIT", "WAIT", "WAIT", "WAIT"],
+/// A narrower terminal has no space for the last column, whose total is also in the title.
+const ALL_COLUMNS_WIDTH_MIN: usize = 90;
+const HEADER: [[&str; 11]; 2] = [
+    ["", "READS", "", "CACHE", "PREFETCH", "STORE", "STORE", "RECHECK", "LIMIT", "CACHE", "READS"],
+    ["DIRECTORY", "/s", "HITS", "/s", "/s", "/s", "WAIT", "WAIT", "WAIT", "WAIT", "WAITED"],
 ];
+
+struct Report {
+    period_ms: u64,
+    only_user: Option<String>,
+    total: Activity,
+    directories: Vec<Row>,
+    users: Vec<Row>,
+    diagnoses: Vec<Diagnosis>,
+    hit_ratios: Vec<HitRatioAtSize>,
+}
+
+/// The activity of a directory or a user.
+struct Row {
+    name: String,
+    activity: Activity,
+}
+
+impl Report {
+    async fn fetch(fs: &FileSystem, period: Duration) -> client::Result<Report> {
+        let response = fs.activity_report(Some(period)).await?;
+        let report = response.activity.unwrap_or_default();
+        Ok(Report {
+            period_ms: report.period_ms,
+            only_user: report.only_user,
+            total: convert::activity::from_wire(report.total, response.waited_reads),
+            directories: rows_from_wire(report.directories, &response.waited_reads_by_directory),
+            users: rows_from_wire(report.users, &response.waited_reads_by_user),
+            diagnoses: report.diagnoses,
+            hit_ratios: report.hit_ratios,
+        })
+    }
+}
+
+fn rows_from_wire(rows: Vec<NamedActivity>, waited_reads: &HashMap<String, u64>) -> Vec<Row> {
+    let rows = rows.into_iter().map(|row| {
+        let activity = convert::activity::from_wire(row.counts, waited_reads.get(&row.name).copied());
+        Row { name: row.name, activity }
+    });
+    rows.collect()
+}
 
 /// Shows the cluster of `context`, which the user may have reached through a `mount_point`.
 pub async fn show(
@@ -35,7 +78,7 @@ pub async fn show(
 ) -> CommandResult {
     let fs = &context.connect().await?;
     let fetch = async || {
-        let mut report = fs.activity(period.or(Some(SINGLE_PERIOD))).await.map_err(explain)?;
+        let mut report = Report::fetch(fs, period.unwrap_or(SINGLE_PERIOD)).await.map_err(explain)?;
         if let Some(mount_point) = mount_point {
             advice::adapt_to_mount(&mut report.diagnoses, mount_point, &context.settings);
         }
@@ -55,7 +98,7 @@ pub async fn show(
 
 async fn show_live(fs: &FileSystem, period: Duration, screen: &Screen) -> CommandResult {
     loop {
-        let view = match timeout(RESPONSE_TIMEOUT, fs.activity(Some(period))).await {
+        let view = match timeout(RESPONSE_TIMEOUT, Report::fetch(fs, period)).await {
             Ok(Ok(report)) => to_text(&report, screen.size()) + &advice_line(&report),
             Ok(Err(error)) if !error.kind().is_transient() => return Err(explain(error)),
             Ok(Err(_)) | Err(_) => "No leader responds; retrying.".to_owned(),
@@ -72,7 +115,7 @@ fn explain(error: client::Error) -> anyhow::Error {
     error.into()
 }
 
-fn advice_line(report: &GetActivityResponse) -> String {
+fn advice_line(report: &Report) -> String {
     let mut causes: Vec<&str> = report.diagnoses.iter().map(|diagnosis| diagnosis.cause.as_str()).collect();
     causes.sort_unstable();
     causes.dedup();
@@ -83,7 +126,7 @@ fn advice_line(report: &GetActivityResponse) -> String {
     }
 }
 
-fn to_text(report: &GetActivityResponse, size: Size) -> String {
+fn to_text(report: &Report, size: Size) -> String {
     let seconds = report.period_ms as f64 / 1_000.0;
     let users = report.only_user.as_deref().map_or_else(|| "all users".to_owned(), printable);
     let title = format!("Reads of {users} in the last {seconds:.0} s");
@@ -92,13 +135,18 @@ fn to_text(report: &GetActivityResponse, size: Size) -> String {
     }
     let line_count = size.height.saturating_sub(FIXED_LINES).max(2);
     let user_count = report.users.len().min(line_count.div_ceil(3));
-    let named = |it: &NamedActivity| row(&it.name, convert::activity::from_wire(it.counts), seconds);
+    let named = |it: &Row| row(&it.name, it.activity, seconds);
     let mut rows = HEADER.map(|line| line.map(str::to_owned).to_vec()).to_vec();
     rows.extend(report.directories.iter().take(line_count - user_count).map(named));
-    rows.push(row("(total)", convert::activity::from_wire(report.total), seconds));
+    rows.push(row("(total)", report.total, seconds));
     rows.extend([vec![String::new()], vec!["USER".to_owned()]]);
     rows.extend(report.users.iter().take(user_count).map(named));
-    format!("{title}\n\n{}", screen::table(rows, size.width))
+    if size.width < ALL_COLUMNS_WIDTH_MIN {
+        rows.iter_mut().for_each(|row| row.truncate(HEADER[0].len() - 1));
+    }
+    let waited =
+        report.total.waited_share().map(|share| format!("; {} waited for the store", output::ratio(Some(share))));
+    format!("{title}{}\n\n{}", waited.unwrap_or_default(), screen::table(rows, size.width))
 }
 
 fn row(name: &str, activity: Activity, seconds: f64) -> Vec<String> {
@@ -115,12 +163,20 @@ fn row(name: &str, activity: Activity, seconds: f64) -> Vec<String> {
         wait(activity.recheck_wait_us),
         wait(activity.limit_wait_us),
         wait(activity.cache_wait_us),
+        output::ratio(activity.waited_share()),
     ]
 }
 
-fn to_json(report: &GetActivityResponse) -> Value {
-    let named = |key: &str, row: &NamedActivity| {
-        let mut document = json!(convert::activity::from_wire(row.counts));
+fn activity_to_json(activity: &Activity) -> Value {
+    let mut document = json!(activity);
+    document["waitedReads"] = json!(activity.known_waited_reads());
+    document["waitedShare"] = json!(activity.waited_share());
+    document
+}
+
+fn to_json(report: &Report) -> Value {
+    let named = |key: &str, row: &Row| {
+        let mut document = activity_to_json(&row.activity);
         document[key] = json!(row.name);
         document
     };
@@ -130,7 +186,7 @@ fn to_json(report: &GetActivityResponse) -> Value {
     json!({
         "periodMs": report.period_ms,
         "onlyUser": report.only_user,
-        "total": convert::activity::from_wire(report.total),
+        "total": activity_to_json(&report.total),
         "directories": report.directories.iter().map(|row| named("path", row)).collect::<Value>(),
         "users": report.users.iter().map(|row| named("user", row)).collect::<Value>(),
         "advice": advice::to_json(&report.diagnoses),

@@ -82,7 +82,7 @@ fn advice(diagnoses: &[Diagnosis]) -> Markup {
 fn table(subject: &str, rows: &[NamedActivity], seconds: f64, name: fn(&str) -> Markup) -> Markup {
     let body = html! {
         @for row in rows {
-            @let activity = convert::activity::from_wire(row.counts);
+            @let activity = convert::activity::from_wire(row.counts, None);
             tr {
                 th scope="row" { (name(&row.name)) }
                 td.number { (format!("{:.1}", activity.reads as f64 / seconds)) }

@@ -176,7 +176,9 @@ impl WorkerAdmin for Admin {
         let policy = report.estimates.first().map(|current| current.eviction);
         let capacities = report.estimates.iter().filter(|it| Some(it.eviction) == policy);
         let requests = capacities.map(|it| (it.capacity_percent, it.requests)).collect();
-        Ok(Response::new(RequestReportResponse { requests }))
+        let metrics = &self.service.reads.metrics;
+        let waited_reads = Some(metrics.waited_reads.get());
+        Ok(Response::new(RequestReportResponse { requests, waited_reads, client_reads: metrics.spaces.read_count() }))
     }
 
     async fn prove_store(&self, request: Request<ProveStoreRequest>) -> Result<Response<ProveStoreResponse>, Status> {

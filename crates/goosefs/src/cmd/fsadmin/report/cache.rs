@@ -5,12 +5,12 @@ use crate::cmd::which_worker::address;
 use crate::output;
 use client::{CacheReport, FileSystem, WorkerStatus};
 use futures::future::join_all;
-use proto::admin::{CacheEstimate, EvictionReportResponse};
+use proto::admin::{CacheEstimate, EvictionReportResponse, RequestReportResponse};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt;
 use tier::HitRatioEstimates;
-use types::CachePolicy;
+use types::{Activity, CachePolicy};
 
 /// The minimum gain in hit ratio, in percentage points, for recommending another policy. It is well above the error of
 /// an estimate.
@@ -29,10 +29,16 @@ pub async fn run(fs: &FileSystem, json: bool) -> anyhow::Result<()> {
     let counts_bytes = evictions.iter().all(Result::is_ok);
     let requests = join_all(reports.iter().map(|(worker, _)| fs.request_report(worker))).await;
     // A sum without the workers of earlier releases would mislead.
-    let mut requests = requests.into_iter().collect::<Result<Vec<_>, _>>().unwrap_or_default().into_iter();
+    let counts_requests = requests.iter().all(Result::is_ok);
+    let mut requests = requests.into_iter();
     let caches = reports.into_iter().zip(evictions).map(|((worker, report), eviction)| {
-        let hits = HitStats::from_reports(&report, eviction.unwrap_or_default(), counts_bytes);
-        (worker, HitStats { requests: requests.next().unwrap_or_default(), ..hits })
+        let mut hits = HitStats::from_reports(&report, eviction.unwrap_or_default(), counts_bytes);
+        let request_report = requests.next().and_then(Result::ok).unwrap_or_default();
+        hits.since_start = reads_since_start(&request_report);
+        if counts_requests {
+            hits.requests.extend(request_report.requests);
+        }
+        (worker, hits)
     });
     let caches: Vec<_> = caches.collect();
     let total = caches.iter().fold(HitStats::default(), |total, (_, hits)| total.merge(hits));
@@ -42,6 +48,15 @@ pub async fn run(fs: &FileSystem, json: bool) -> anyhow::Result<()> {
         print!("{}", format_text(&total, &caches));
     }
     Ok(())
+}
+
+fn reads_since_start(report: &RequestReportResponse) -> Activity {
+    Activity {
+        reads: report.client_reads,
+        waited_reads: report.waited_reads.unwrap_or(0),
+        lacks_waited_reads: report.waited_reads.is_none(),
+        ..Activity::default()
+    }
 }
 
 /// A hypothetical cache configuration for which workers estimate the hits.
@@ -78,6 +93,8 @@ struct HitStats {
     alternatives: BTreeMap<Alternative, u64>,
     /// The estimated requests to the under stores, by percent of the current capacity.
     requests: BTreeMap<u32, u64>,
+    /// All reads and those that waited. The other counts omit blocks that are not admitted or cannot be evicted.
+    since_start: Activity,
     /// The policy of a single worker.
     policy: String,
     eviction: EvictionReportResponse,
@@ -100,6 +117,7 @@ impl HitStats {
             has_watermarks: !report.fills_up,
             alternatives: estimates.iter().map(|estimate| (alternative(estimate), estimate.hits)).collect(),
             requests: BTreeMap::new(),
+            since_start: Activity::default(),
             policy: current.policy,
             eviction,
         }
@@ -113,6 +131,7 @@ impl HitStats {
         self.eviction.read_bytes += other.eviction.read_bytes;
         self.eviction.hit_bytes += other.eviction.hit_bytes;
         self.eviction.prefetched_bytes += other.eviction.prefetched_bytes;
+        self.since_start += other.since_start;
         self.baseline += other.baseline;
         self.has_watermarks |= other.has_watermarks;
         for (alternative, hits) in &other.alternatives {
@@ -132,6 +151,16 @@ impl HitStats {
     /// Converts `hits` to the same fraction of the number of reads.
     fn in_reads(&self, hits: u64) -> u64 {
         (self.reads as f64 * hits as f64 / self.volume.max(1) as f64).round() as u64
+    }
+
+    fn describe_waited_reads(&self) -> String {
+        let Activity { reads, waited_reads, .. } = self.since_start;
+        match self.since_start.waited_share() {
+            Some(share) => {
+                format!("{} ({waited_reads} of {reads} since the workers started)", output::ratio(Some(share)))
+            }
+            None => "-".to_owned(),
+        }
     }
 
     /// Explains why there is no advice.
@@ -207,6 +236,7 @@ fn format_text(total: &HitStats, caches: &[(WorkerStatus, HitStats)]) -> String 
     let mut field = |name: &str, value: String| out.push_str(&format!("    {name}: {value}\n"));
     field("Reads", total.reads.to_string());
     field("Hit Ratio", total.percent(total.hits));
+    field("Reads That Waited", total.describe_waited_reads());
     field("Read After Prefetch Or Load", output::size(total.eviction.prefetched_bytes));
     if !total.requests.is_empty() {
         let estimates: Vec<_> =
@@ -251,12 +281,16 @@ fn to_json(total: &HitStats, caches: &[(WorkerStatus, HitStats)]) -> Value {
                 Alternative::Capacity(percent) => capacities.insert(percent.to_string(), hits.in_reads(*estimate)),
             };
         }
+        let waited_reads = hits.since_start.known_waited_reads();
         json!({
             "reads": hits.reads,
             "hits": hits.in_reads(hits.hits),
             "readBytes": hits.eviction.read_bytes,
             "hitBytes": hits.eviction.hit_bytes,
             "prefetchedBytes": hits.eviction.prefetched_bytes,
+            "readsSinceStart": waited_reads.map(|_| hits.since_start.reads),
+            "waitedReads": waited_reads,
+            "waitedShare": hits.since_start.waited_share(),
             "sampledReads": hits.sampled,
             "hitsByPolicy": policies,
             "hitsByCapacityPercent": capacities,
