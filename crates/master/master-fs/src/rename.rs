@@ -119,7 +119,7 @@ impl FileSystem {
                 Box::pin(self.make_backup_private(principal, &resolved)).await?;
             }
             if resolved.last().inode.file().is_none_or(|file| file.persistence == PersistenceState::ToBePersisted) {
-                Box::pin(self.wait_for_persists(operation, resolved.last().inode.id)).await?;
+                Box::pin(self.wait_for_persists(operation, resolved.last().inode.id, &op.to)).await?;
             }
             if resolved.last().inode.is_in_store() {
                 // The rename's steps reuse the responses to the lookups below, which saves round trips.
@@ -164,10 +164,17 @@ impl FileSystem {
     ///
     /// Compute jobs publish their output by rename, so under a write-through policy the output must be in the store
     /// when the rename returns. Clients that specify no write type rely on the cluster to upload it.
-    async fn wait_for_persists(&self, operation: Option<OperationId>, root: types::InodeId) -> Result<(), Error> {
+    async fn wait_for_persists(
+        &self,
+        operation: Option<OperationId>,
+        root: types::InodeId,
+        to: &GfsPath,
+    ) -> Result<(), Error> {
         let Some(status) = self.handle.read(|read| meta::by_inode(read, root)).await? else { return Ok(()) };
         let is_directory = status.spot.inode.is_directory();
-        let may_wait = |policy: WriteType| policy.is_through() || (is_directory && policy == WriteType::AsyncThrough);
+        // The manifest committer renames no directory, and publishes each file by itself.
+        let may_be_output = is_directory || (is_staged(&status.spot.path) && !is_staged(to));
+        let may_wait = |policy: WriteType| policy.is_through() || (may_be_output && policy == WriteType::AsyncThrough);
         if !status.write_type.is_some_and(may_wait)
             || self.handle.read(|read| meta::persists(read, None, 1)).await?.is_empty()
             || self.has_run(operation).await?
@@ -195,12 +202,12 @@ impl FileSystem {
         Ok(())
     }
 
-    /// Returns whether a directory has a commit marker, or is staged by a job that writes one after the rename.
-    async fn is_job_output(&self, directory: &ResolvedInode) -> Result<bool, Error> {
-        if is_staged(&directory.path) {
+    /// Returns whether a tree has a commit marker, or is staged by a job that writes one after the rename.
+    async fn is_job_output(&self, root: &ResolvedInode) -> Result<bool, Error> {
+        if is_staged(&root.path) {
             return Ok(true);
         }
-        let mut walk = Walk::new(&self.handle, directory.clone());
+        let mut walk = Walk::new(&self.handle, root.clone());
         while let Some((path, inode)) = walk.next().await? {
             if is_commit_marker(path.as_str()) {
                 return Ok(true);
