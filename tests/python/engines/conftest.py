@@ -1,11 +1,13 @@
 """Fixtures: `servers` has `bucket` at /lake. Spark reaches the store by `direct`, the servers by `behind`."""
 
 import contextlib
+import getpass
 
 import pytest
 
 from engines.driver import LIBRARIES, Driver
 from engines.manual import documented
+from s3.gateway import Endpoint, proxy_process
 from spark.conftest import *  # noqa: F403
 from spark.connectors import ACCELERATION, connector_settings, same_store
 from spark.gateway import counting
@@ -39,6 +41,12 @@ def start_spark(driver, servers, mount, direct, uri):
     logged = len(driver.log())
     yield lambda settings=(): driver.application(base | dict(settings))
     print(driver.log()[logged:][-4000:])
+
+
+@pytest.fixture
+def gateway(servers):
+    with proxy_process(servers, servers.address) as (_, port):
+        yield Endpoint.create_key(servers.cli, port, getpass.getuser())
 
 
 @pytest.fixture(params=["default", "1h"])

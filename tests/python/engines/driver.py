@@ -68,10 +68,10 @@ class Application:
         return sorted(tuple(json.loads(row.json()).values()) for row in self.session.sql(statement).collectAsList())
 
     def write(self, query: str, mode: str, path: str, partition_column: str) -> None:
-        """Saves the result of a query as Parquet files."""
+        """Saves the result of a query in the format of `spark.sql.sources.default`, which is Parquet unless set."""
         columns = self._gateway.new_array(self.java.String, 1)
         columns[0] = partition_column
-        self.session.sql(query).write().mode(mode).partitionBy(columns).parquet(path)
+        self.session.sql(query).write().mode(mode).partitionBy(columns).save(path)
 
 
 def _install(version: str) -> Path:

@@ -1,12 +1,9 @@
 """Iceberg tables in a JDBC catalog, through HadoopFileIO and through S3FileIO."""
 
-import getpass
-
 import pytest
 
 from engines.manual import documented
 from engines.rows import MORE, ROWS, select, stored_ids
-from s3.gateway import Endpoint, proxy_process
 from stores.s3 import ACCESS_KEY, SECRET_KEY
 
 pytestmark = pytest.mark.full
@@ -22,12 +19,6 @@ def catalog(tmp_path):
     """Returns the settings of a catalog that all applications of the test share."""
     database = {f"{CATALOG}.type": "jdbc", f"{CATALOG}.uri": f"jdbc:sqlite:{tmp_path}/catalog.db"}
     return lambda root: database | {f"{CATALOG}.warehouse": f"{root}/warehouse"}
-
-
-@pytest.fixture
-def gateway(servers):
-    with proxy_process(servers, servers.address) as (_, port):
-        yield Endpoint.create_key(servers.cli, port, getpass.getuser())
 
 
 def test_hadoop_file_io(start_spark, freshness, catalog, root, bucket, cached):
