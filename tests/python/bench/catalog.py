@@ -21,7 +21,7 @@ class Part:
 PARTS = {
     "quick": Part("Short rows against another build and a floor, as with --quick; 5 minutes", is_default=False),
     "peers": Part("Alluxio, JuiceFS, MinIO and rclone beside GooseFS; 40 minutes", needs=["peers", "hadoop"]),
-    "day": Part("Mixed work in a full cache, beside no cache and peers; 100 minutes", needs=["peers", "hadoop"]),
+    "day": Part("Mixed work in a full cache, beside no cache and peers; 120 minutes", needs=["peers", "hadoop"]),
     "models": Part("Cold loads of a model file, against a parallel download"),
     "checkpoints": Part("Checkpoints on a mount, against a direct upload", needs=["hadoop"]),
     "changes": Part("Store requests and time of small writes, renames and deletes; 2 minutes"),

@@ -66,6 +66,21 @@ class Traffic:
         return sum(self.requests.values())
 
 
+@dataclasses.dataclass(frozen=True)
+class LoggedRequest:
+    # On the clock of `time.monotonic`.
+    arrived_at: float
+    seconds: float
+    method: str
+    # The path and query.
+    target: str
+    is_copy: bool
+    # 0 if the store sent none.
+    status: int
+    # In both directions.
+    body_bytes: int
+
+
 def selected_network() -> str:
     """Returns the network that `./x bench --network` has chosen."""
     return os.environ.get(NETWORK_VARIABLE) or "standard"
@@ -98,6 +113,11 @@ class RemoteStore:
     def traffic(self) -> Traffic:
         """Like `take_traffic`, but keeps the counters."""
         return Traffic(**self._call("traffic"))
+
+    def take_log(self) -> list[LoggedRequest]:
+        """Returns the requests that have ended since the previous call. The first call starts the log."""
+        now = time.monotonic()
+        return [LoggedRequest(now - fields.pop("age_seconds"), **fields) for fields in self._call("take-log")]
 
     def delay(self, seconds: float, **selection: str | int) -> None:
         self._call("delay", str(round(seconds * 1000)), *_flags(selection))

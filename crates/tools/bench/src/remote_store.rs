@@ -3,8 +3,8 @@
 use anyhow::Result;
 use clap::{Args, Parser};
 use serde_json::{Value, json};
-use std::time::Duration;
-use testkit::proxy::{Fault, FaultProxy, Network, Rule, Stats};
+use std::time::{Duration, Instant};
+use testkit::proxy::{Fault, FaultProxy, LoggedRequest, Network, Rule, Stats};
 
 /// Serve a remote store: print its port, then answer each command on standard input with a line of JSON
 #[derive(Args, Debug)]
@@ -30,6 +30,8 @@ enum Command {
     Traffic,
     /// Print and reset the counters
     TakeTraffic,
+    /// Print the requests that have ended since the previous call, which starts the log
+    TakeLog,
     /// Delay the selected requests
     Delay {
         milliseconds: u64,
@@ -67,6 +69,7 @@ impl RemoteStore {
             let response = match Command::try_parse_from(line?.split_whitespace())? {
                 Command::Traffic => traffic(&proxy.stats()),
                 Command::TakeTraffic => traffic(&proxy.reset_stats()),
+                Command::TakeLog => log(&proxy.take_log()),
                 Command::Delay { milliseconds, selection } => {
                     proxy.inject(selection.rule(Fault::Delay(Duration::from_millis(milliseconds))));
                     Value::Null
@@ -93,6 +96,22 @@ impl Selection {
         }
         rule
     }
+}
+
+fn log(requests: &[LoggedRequest]) -> Value {
+    let now = Instant::now();
+    let describe = |request: &LoggedRequest| {
+        json!({
+            "age_seconds": now.duration_since(request.arrived_at).as_secs_f64(),
+            "seconds": request.duration.as_secs_f64(),
+            "method": request.method,
+            "target": request.target,
+            "is_copy": request.is_copy,
+            "status": request.status,
+            "body_bytes": request.body_bytes,
+        })
+    };
+    requests.iter().map(describe).collect()
 }
 
 fn traffic(stats: &Stats) -> Value {

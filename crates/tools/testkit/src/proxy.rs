@@ -8,10 +8,12 @@ mod fault;
 mod frame;
 mod http1;
 mod limit;
+mod log;
 mod network;
 mod tcp;
 
 pub use fault::{Fault, Rule, RuleId, Side};
+pub use log::LoggedRequest;
 pub use network::{Network, REMOTE_CONNECTION_BYTES_PER_S, REMOTE_LATENCY, Stragglers};
 
 use crate::background::Background;
@@ -25,7 +27,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -107,6 +109,8 @@ struct Shared {
     connection_bytes_per_s: Mutex<Option<u64>>,
     rules: Mutex<Rules>,
     counters: Counters,
+    /// `None` until the first [`FaultProxy::take_log`].
+    log: Mutex<Option<Vec<LoggedRequest>>>,
     /// Incremented to reset every open connection.
     cut: watch::Sender<u64>,
 }
@@ -264,6 +268,11 @@ impl FaultProxy {
         }
     }
 
+    /// Returns the HTTP requests that have ended since the previous call. The first call starts the log.
+    pub fn take_log(&self) -> Vec<LoggedRequest> {
+        self.shared.log.lock().replace(Vec::new()).unwrap_or_default()
+    }
+
     fn accept_on(&self, listener: TcpListener) -> io::Result<()> {
         rustix::net::listen(&listener, BACKLOG)?;
         self.shared.network.limit_buffers(&listener)?;
@@ -304,7 +313,7 @@ async fn connection(mut client: TcpStream, shared: Arc<Shared>) {
     let _open = shared.counters.open_connections.enter();
     drop(client.set_nodelay(true));
     let mut cut = shared.cut.subscribe();
-    let link = Link { shared: shared.clone(), limit: Limit::new(*shared.connection_bytes_per_s.lock()) };
+    let link = Link::new(shared.clone(), *shared.connection_bytes_per_s.lock());
     let work = async {
         match shared.protocol {
             Protocol::Http1 => http1::serve(&mut client, &link).await,
@@ -336,9 +345,25 @@ async fn linger(client: &mut TcpStream) -> io::Result<()> {
 struct Link {
     shared: Arc<Shared>,
     limit: Limit,
+    /// The response's status and the body bytes of the current request, for the log.
+    status: AtomicU16,
+    body_bytes: AtomicU64,
 }
 
 impl Link {
+    fn new(shared: Arc<Shared>, bytes_per_s: Option<u64>) -> Link {
+        Link { shared, limit: Limit::new(bytes_per_s), status: AtomicU16::new(0), body_bytes: AtomicU64::new(0) }
+    }
+
+    fn count_body(&self, side: Side, bytes: u64) {
+        let counter = match side {
+            Side::Request => &self.shared.counters.up_bytes,
+            Side::Response => &self.shared.counters.down_bytes,
+        };
+        counter.fetch_add(bytes, Ordering::Relaxed);
+        self.body_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
     /// Waits until both this connection's limit and the total limit allow `bytes` to be sent.
     async fn throttle(&self, bytes: usize) {
         tokio::join!(self.limit.throttle(bytes), self.shared.limit.throttle(bytes));
@@ -392,6 +417,7 @@ impl Shared {
             connection_bytes_per_s: Mutex::new(network.connection_bytes_per_s),
             rules: Mutex::default(),
             counters: Counters::default(),
+            log: Mutex::default(),
             cut: watch::channel(0).0,
         }
     }
@@ -442,13 +468,5 @@ impl Shared {
         if !delay.is_zero() {
             tokio::time::sleep(delay).await;
         }
-    }
-
-    fn count_body(&self, side: Side, bytes: usize) {
-        let counter = match side {
-            Side::Request => &self.counters.up_bytes,
-            Side::Response => &self.counters.down_bytes,
-        };
-        counter.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 }

@@ -12,15 +12,15 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from bench import harness
-from bench.day import page_cache
+from bench.day import page_cache, request_log
 from bench.day.data import Data
 from bench.day.figures import Figures, Outcome, Rounds
 from bench.day.jobs import Jobs, sleep_until
 from bench.day.plan import PAGE_CACHE_BYTES, PERIOD_SECONDS, Plan
-from bench.day.store import Store
-from bench.day.systems import OUR_SETUPS, SYSTEMS, Access
+from bench.day.store import Usage
+from bench.day.systems import MANIFEST, OUR_SETUPS, SYSTEMS, Access
 from bench.disk import memory_group
-from bench.harness import Figure, Run
+from bench.harness import REPORTS, Figure, Run
 from bench.peers import queries
 from bench.peers.comparison import isolate_network
 from bench.peers.system import CacheConfig
@@ -48,15 +48,18 @@ def compare(names: list[str], plan: Plan, rounds: int, directory: Path | None) -
     figures = Figures(plan)
     outcomes: dict[str, Rounds] = {name: {} for name in names}
     members: Path | None = None
+    logs = REPORTS / time.strftime("day-%Y-%m-%dT%H%M%SZ", time.gmtime())
 
     def measure(number: int, name: str) -> Iterator[Figure]:
         SYSTEMS[name].install()
         with contextlib.ExitStack() as cleanup:
             isolate_network(cleanup)
-            outcomes[name][number] = run_day(Run(cleanup, directory), name, plan, data, members)
+            log_stem = logs / f"{name}-{number + 1}"
+            outcomes[name][number] = run_day(Run(cleanup, directory), name, plan, data, members, log_stem)
             yield figures.of_round(name, number, outcomes[name][number])
 
     yield from figures.of_plan()
+    yield Figure("request logs", str(logs))
     with contextlib.ExitStack() as group:
         try:
             members = group.enter_context(memory_group(page_cache.UNLIMITED_BYTES))
@@ -69,12 +72,12 @@ def compare(names: list[str], plan: Plan, rounds: int, directory: Path | None) -
         yield from figures.of_targets(outcomes)
 
 
-def run_day(run: Run, name: str, plan: Plan, data: Data, members: Path | None) -> Outcome:
-    store = Store(run)
+def run_day(run: Run, name: str, plan: Plan, data: Data, members: Path | None, log_stem: Path) -> Outcome:
     # The clients stop after the servers, because a process that hangs in a mount ends only with the mount's daemon.
     clients = run.cleanup.enter_context(contextlib.ExitStack())
     access = SYSTEMS[name].start(run, CacheConfig(plan.cache_bytes), data.initial)
     settings = SPARK_SETTINGS | {f"spark.hadoop.{key}": value for key, value in access.hadoop_settings.items()}
+    settings |= SYSTEMS[name].spark_settings
     (run.directory / "spark").mkdir()
     loaders = clients.enter_context(multiprocessing.get_context("spawn").Pool(LOADERS))
     spark = clients.enter_context(spark_session(run.directory / "spark", settings))
@@ -86,14 +89,20 @@ def run_day(run: Run, name: str, plan: Plan, data: Data, members: Path | None) -
 
     jobs = Jobs(data, access, spark, loaders)
     jobs.run_period(plan.warm_up, time.monotonic())
-    jobs.seconds.clear()
+    jobs.spans.clear()
     page_cache_bytes.clear()
-    store.take_usage()
+    run.remote.take_traffic()
+    run.remote.take_log()
+    started_at = time.monotonic()
     with counting(spark._jvm) as read_bytes:
         elapsed_seconds, cache_bytes = harness.timed(lambda: run_periods(name, plan, jobs, access))
-    usage = store.take_usage()
+    log = run.remote.take_log()
+    usage = Usage.of(log, run.remote.take_traffic())
+    request_log.save(log_stem, log, jobs.spans, started_at)
     if name in OUR_SETUPS and not read_bytes["cached"] + read_bytes["fetched"]:
         raise AssertionError(f"Spark bypassed GooseFS: {read_bytes}")
+    if name == MANIFEST and b"ManifestCommitter" not in run.bucket.get(f"table/{plan.new_partitions[-1]}/_SUCCESS"):
+        raise AssertionError("Spark did not use the manifest committer")
     for partition in plan.new_partitions:
         jobs.checker.check_output(partition, list(access.outside.contents(f"table/{partition}/part-").values()))
     return Outcome(elapsed_seconds, jobs.seconds, usage, jobs.checker, jobs.errors, cache_bytes, page_cache_bytes[:])

@@ -9,17 +9,13 @@ from bench.day import trace
 from bench.day.checker import Checker
 from bench.day.plan import PAGE_CACHE_BYTES, Etl, Job, Plan, Query, Training
 from bench.day.store import PRICES, Usage
-from bench.day.systems import BASELINE, OUR_SETUPS
+from bench.day.systems import BASELINE, MANIFEST, OUR_SETUPS, AcceleratedGooseFs
 from bench.driver import MIB
 from bench.harness import Figure
 from bench.peers.results import OURS
 from bench.rounds import spread
 
 TIMED_KINDS = {Etl: "ETL jobs", Query: "BI queries", Training: "training"}
-TIME_TARGET = 0.5
-PRICE_TARGET = 0.5
-TRAINING_TARGET = 0.95
-PEER_TARGETS = {"Alluxio": 1, "JuiceFS": 0.95}
 SERVED_TARGET = 0.6
 OPTIMUM_GAP_TARGET_POINTS = 10
 # The default freshness, and a mount's attribute timeout.
@@ -52,17 +48,19 @@ class Comparison:
     what: str
     other: str
     measure: Callable[[Outcome], float]
-    ratio_max: float
+    # The largest ratio that meets the target, for each of our set-ups that has one.
+    targets: Mapping[str, float]
 
 
 COMPARISONS = [
-    Comparison("job time against no cache", BASELINE, lambda it: it.job_seconds, TIME_TARGET),
-    Comparison("training against no cache", BASELINE, lambda it: sum(it.seconds[Training]), TRAINING_TARGET),
-    Comparison("request price against no cache", BASELINE, lambda it: it.usage.request_price, PRICE_TARGET),
-    *(
-        Comparison(f"job time against {name}", name, lambda it: it.job_seconds, ratio)
-        for name, ratio in PEER_TARGETS.items()
+    Comparison(
+        "job time against no cache", BASELINE, lambda it: it.job_seconds, {OURS: 0.5, AcceleratedGooseFs.name: 0.7}
     ),
+    Comparison("training against no cache", BASELINE, lambda it: sum(it.seconds[Training]), {OURS: 0.95}),
+    Comparison("request price against no cache", BASELINE, lambda it: it.usage.request_price, {OURS: 0.5}),
+    Comparison("job time against Alluxio", "Alluxio", lambda it: it.job_seconds, {OURS: 1}),
+    Comparison("job time against JuiceFS", "JuiceFS", lambda it: it.job_seconds, {OURS: 0.95, MANIFEST: 1}),
+    Comparison("ETL against GooseFS", OURS, lambda it: sum(it.seconds[Etl]), {MANIFEST: 0.8}),
 ]
 
 
@@ -112,19 +110,16 @@ class Figures:
         yield from _correctness(name, days)
 
     def of_targets(self, outcomes: Mapping[str, Rounds]) -> Iterator[Figure]:
-        """Compares the days of the same round. The targets apply only to Spark on gfs://."""
         for name in OUR_SETUPS:
-            for figure in self._comparisons(outcomes.get(name, {}), outcomes):
-                yield figure if name == OURS else Figure(f"{name}: {figure.what}", figure.measured)
+            if not outcomes.get(name):
+                continue
+            prefix = "" if name == OURS else f"{name}: "
+            for figure in _comparisons(name, outcomes):
+                yield dataclasses.replace(figure, what=prefix + figure.what)
+            for figure in self._shares(outcomes[name]):
+                yield figure if name == OURS else Figure(prefix + figure.what, figure.measured)
 
-    def _comparisons(self, ours: Rounds, outcomes: Mapping[str, Rounds]) -> Iterator[Figure]:
-        if not ours:
-            return
-        for it in COMPARISONS:
-            theirs = outcomes.get(it.other, {})
-            if ratios := [it.measure(ours[number]) / it.measure(theirs[number]) for number in ours if number in theirs]:
-                holds = statistics.median(ratios) <= it.ratio_max
-                yield Figure(it.what, spread(ratios, "{:.2f}×"), f"≤ {it.ratio_max}×", holds)
+    def _shares(self, ours: Rounds) -> Iterator[Figure]:
         served = [self._served(day.usage.read_bytes) for day in ours.values()]
         holds = statistics.median(served) >= SERVED_TARGET
         yield Figure("share served without the store", spread(served, "{:.1%}"), f"≥ {SERVED_TARGET:.0%}", holds)
@@ -135,6 +130,21 @@ class Figures:
 
     def _served(self, store_bytes: int) -> float:
         return 1 - store_bytes / self._read_bytes
+
+
+def _comparisons(name: str, outcomes: Mapping[str, Rounds]) -> Iterator[Figure]:
+    """Compares the days of the same round."""
+    ours = outcomes[name]
+    for it in COMPARISONS:
+        theirs = outcomes.get(it.other, {})
+        ratios = [it.measure(ours[number]) / it.measure(theirs[number]) for number in ours if number in theirs]
+        if not ratios or it.other == name:
+            continue
+        measured = spread(ratios, "{:.2f}×")
+        if target := it.targets.get(name):
+            yield Figure(it.what, measured, f"≤ {target}×", statistics.median(ratios) <= target)
+        else:
+            yield Figure(it.what, measured)
 
 
 def _correctness(name: str, days: Collection[Outcome]) -> Iterator[Figure]:

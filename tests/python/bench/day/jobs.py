@@ -1,6 +1,6 @@
 """Runs the plan on one system. Jobs of one kind run in order, beside those of the other kinds."""
 
-import collections
+import dataclasses
 import functools
 import multiprocessing
 import sys
@@ -21,6 +21,15 @@ RETRY_DELAY_SECONDS = 1
 PERIOD_TIMEOUT_SECONDS = 300
 
 
+@dataclasses.dataclass(frozen=True)
+class Span:
+    """The run of a job, with its failed attempts."""
+
+    job: Job
+    started_at: float
+    seconds: float
+
+
 class Jobs:
     def __init__(self, data: Data, access: Access, spark: Any, loaders: Pool) -> None:
         self._data = data
@@ -28,9 +37,13 @@ class Jobs:
         self._spark = spark
         self._loaders = loaders
         self.checker = Checker(data)
-        # The duration of each job, with its failed attempts, by kind.
-        self.seconds: dict[type[Job], list[float]] = collections.defaultdict(list)
+        self.spans: list[Span] = []
         self.errors: list[str] = []
+
+    @property
+    def seconds(self) -> dict[type[Job], list[float]]:
+        """The duration of each job, by kind."""
+        return {kind: [span.seconds for span in self.spans if isinstance(span.job, kind)] for kind in KINDS}
 
     def run_period(self, jobs: list[Job], starts_at: float) -> None:
         def run_kind(kind: type[Job]) -> None:
@@ -39,7 +52,7 @@ class Jobs:
                     sleep_until(starts_at + job.start_seconds)
                     started_at = time.monotonic()
                     self._run_with_retries(job)
-                    self.seconds[kind].append(time.monotonic() - started_at)
+                    self.spans.append(Span(job, started_at, time.monotonic() - started_at))
 
         # Unlike an executor, this pool does not wait for a thread that hangs.
         with ThreadPool(len(KINDS)) as threads:

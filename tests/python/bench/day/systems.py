@@ -12,6 +12,7 @@ from bench.peers.system import CacheConfig, System, Work
 from bench.peers.systems.alluxio import Alluxio
 from bench.peers.systems.goosefs import GooseFs
 from bench.peers.systems.juicefs import JuiceFsOnRedis
+from engines.manual import documented
 from spark.connectors import BARE, accelerated, connector_settings
 from stores.s3 import Bucket
 
@@ -119,9 +120,15 @@ class Setup:
     # Stores the initial files, and starts the system with an empty cache.
     start: Callable[[Run, CacheConfig, Mapping[str, bytes]], Access]
     install: Callable[[], None] = lambda: None
+    spark_settings: Mapping[str, str] = dataclasses.field(default_factory=dict)
 
 
 BASELINE = "No-cache"
+MANIFEST = "GooseFS-manifest"
 PEERS = {"Alluxio": Setup(alluxio, Alluxio.install), "JuiceFS": Setup(juicefs, JuiceFsOnRedis.install)}
-OUR_SETUPS = {kind.name: Setup(functools.partial(goosefs, kind)) for kind in (GooseFs, AcceleratedGooseFs)}
+OUR_SETUPS = {
+    GooseFs.name: Setup(functools.partial(goosefs, GooseFs)),
+    MANIFEST: Setup(functools.partial(goosefs, GooseFs), spark_settings=documented("The manifest committer")),
+    AcceleratedGooseFs.name: Setup(functools.partial(goosefs, AcceleratedGooseFs)),
+}
 SYSTEMS = {**OUR_SETUPS, BASELINE: Setup(no_cache), **PEERS}

@@ -2,6 +2,7 @@
 
 use super::fault::{Fault, Faults, Side};
 use super::frame::{BadChunk, Chunk, Frame};
+use super::log::LogGuard;
 use super::{End, Link};
 use bytes::{Buf, BytesMut};
 use std::io;
@@ -47,6 +48,7 @@ pub(super) async fn serve(client: &mut TcpStream, link: &Link) -> io::Result<End
     loop {
         let Some(request) = next_request(client, &mut from_client, &mut server).await? else { return Ok(End::Clean) };
         let _in_flight = link.shared.counters.in_flight.enter();
+        let _logged = LogGuard::start(link, &request.method, &request.target, request.copy_source.is_some());
         let faults = link.shared.admit(&request.method, &request.target);
         link.shared.delay(&faults).await;
         if let Some(status) =
@@ -189,6 +191,7 @@ async fn forward_response(
         let Some(head) = read_head(server, from_server, Kind::Response).await? else {
             return Err(io::ErrorKind::UnexpectedEof.into());
         };
+        link.status.store(head.status, Ordering::Relaxed);
         if request.method == "HEAD"
             && head.status == 200
             && link.shared.network.copy_bytes_per_s.is_some()
@@ -496,9 +499,7 @@ impl<'a> Body<'a> {
         if consumed > 0 {
             self.link.throttle(consumed).await;
             // The bytes are counted first, because a client may query the count as soon as it has received them.
-            self.link
-                .shared
-                .count_body(self.side, usize::try_from(body_bytes).expect("the count is at most the buffer's length"));
+            self.link.count_body(self.side, body_bytes);
             to.write_all(&buffer[..consumed]).await?;
             buffer.advance(consumed);
             self.forwarded_bytes += body_bytes;

@@ -46,7 +46,7 @@ async fn forward(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proxy::{Limit, Network, Protocol, Shared};
+    use crate::proxy::{Network, Protocol, Shared};
     use std::sync::Arc;
     use tokio::time::Instant;
 
@@ -56,7 +56,7 @@ mod tests {
         shared.limit.set(total_bytes_per_s);
         let sent = vec![7; 10_000_000];
         let transfer = async |_| {
-            let link = Link { shared: shared.clone(), limit: Limit::new(connection_bytes_per_s) };
+            let link = Link::new(shared.clone(), connection_bytes_per_s);
             let faults = shared.admit("TCP", "");
             let mut received = Vec::new();
             forward(&link, Side::Response, &faults, &mut sent.as_slice(), &mut received).await.unwrap();
