@@ -25,7 +25,7 @@ macro_rules! activity {
             #[inline]
             fn add_assign(&mut self, other: Activity) {
                 $(self.$field = self.$field.saturating_add(other.$field);)*
-                self.lacks_waited_reads |= other.lacks_waited_reads;
+                self.lacks_waited_reads = self.lacks_waited_reads || other.lacks_waited_reads;
             }
         }
     };
