@@ -87,6 +87,10 @@ impl StoreChanges {
                 && changes.get(key).is_some_and(|change| change.index == *index)
             {
                 changes.remove(key);
+                // An empty map keeps its capacity, and the id of a deleted namespace is never used again.
+                if changes.is_empty() {
+                    self.by_key.remove(mount);
+                }
             }
             self.oldest_first.pop_front();
         }
@@ -125,5 +129,18 @@ mod tests {
         changes.record(mount, "other", false, LogIndex(9), start + RETENTION);
         assert!(!changes.was_vacated(mount, "a/b", start + RETENTION));
         assert!(changes.has_changed(mount, "unrelated", LogIndex(6)), "an older listing can no longer be checked");
+    }
+
+    #[test]
+    fn memory_does_not_grow_with_the_namespaces_that_ever_existed() {
+        let mut changes = StoreChanges::new(LogIndex(0));
+        let mut now = Monotonic::default();
+        for number in 1..=100 {
+            changes.record(MountId(number), "a", false, LogIndex(number), now);
+            changes.record_delete(MountId(number), "b", LogIndex(number), now);
+            now = now + RETENTION;
+        }
+        assert_eq!(changes.by_key.len(), 1);
+        assert!(changes.was_deleted(MountId(100), "b", LogIndex(99)));
     }
 }

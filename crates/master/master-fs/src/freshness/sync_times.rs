@@ -153,6 +153,10 @@ impl SyncTimes {
         all.retain(|position, _| !is_replaced(position));
         all.extend(new);
         let after = all.len();
+        // An empty entry has no weight, so any number of them would fit into one generation.
+        if after == 0 {
+            table.current.remove(&directory);
+        }
         table.weight = (table.weight + after).saturating_sub(before);
     }
 
@@ -252,5 +256,18 @@ mod tests {
         let table = times.lookups.read();
         assert!(table.current.len() + table.previous.len() <= 2 * GENERATION_CAPACITY);
         assert!(table.get(&InodeId(0)).is_some() && table.get(&InodeId(1)).is_none());
+    }
+
+    #[test]
+    fn memory_does_not_grow_with_the_directories_that_once_had_omitted_keys() {
+        let times = SyncTimes::default();
+        let omitted = Omitted { key: "a".to_owned(), why: String::new(), entry: None };
+        for directory in (1..=100).map(InodeId) {
+            times.replace_omitted(directory, |_| true, BTreeMap::from([("a".to_owned(), omitted.clone())]));
+            assert!(times.omitted_at(directory, "a").is_some());
+            times.replace_omitted(directory, |_| true, BTreeMap::new());
+        }
+        let table = times.omitted.read();
+        assert!(table.current.is_empty() && table.previous.is_empty());
     }
 }
