@@ -221,7 +221,7 @@ fn is_stored(node: &Node) -> bool {
     has_name && state.dirty.is_none() && state.entry.status.persistence == PersistenceState::Persisted
 }
 
-fn is_small(entry: &Entry) -> bool {
+pub(crate) fn is_small(entry: &Entry) -> bool {
     entry.status.length <= SMALL_FILE_BYTES
 }
 

@@ -1,8 +1,8 @@
 //! Tells the leader of reads that no worker sees, so that warming can roll through an epoch.
 
 use crate::{FileStatus, FileSystem};
+use proto::REPORTED_OPENS_MAX;
 use proto::admin::{ReportOpensRequest, TreeHits};
-use proto::{REPORTED_OPENS_MAX, WARMED_FILE_BYTES_MAX};
 use std::time::Duration;
 use types::GfsPath;
 
@@ -16,11 +16,11 @@ impl FileSystem {
         self.send_opens(Vec::new()).await.iter().filter_map(|root| GfsPath::parse(root).ok()).collect()
     }
 
-    /// Reports the small files among `opened` that are in one of `trees`. Best effort.
+    /// Reports the files among `opened` that are in one of `trees`. Best effort.
     #[doc(hidden)]
     pub async fn report_opens(&self, trees: &[GfsPath], opened: &[&FileStatus]) {
         let mut opens = Vec::new();
-        for file in opened.iter().filter(|file| file.length <= WARMED_FILE_BYTES_MAX).take(REPORTED_OPENS_MAX) {
+        for file in opened.iter().take(REPORTED_OPENS_MAX) {
             if let Some(root) = trees.iter().find(|root| file.path.is_within(root)) {
                 TreeHits::list_of(&mut opens, root.as_str()).push(file.file.container().0);
             }

@@ -48,7 +48,7 @@ pub struct Jobs {
     fs: FileSystem,
     pub dispatcher: Dispatcher,
     pub hot_blocks: HotBlocks,
-    pub warming: Warming,
+    warming: Warming,
 }
 
 impl Jobs {

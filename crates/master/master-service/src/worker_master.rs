@@ -271,7 +271,7 @@ impl WorkerMaster for WorkerService {
         let trees = if request.first_reads.is_empty() { Vec::new() } else { self.jobs.followed_trees(worker) };
         for reads in std::mem::take(&mut request.first_reads) {
             if let Ok(reader) = self.principal_of(&reads.user, reads.groups.as_ref()).await {
-                self.jobs.warming.report(worker, reader, reads);
+                self.jobs.report_reads(worker, reader, reads);
             }
         }
         self.jobs.dispatcher.report(request);

@@ -4,6 +4,7 @@
 
 use super::Vfs;
 use crate::handle::Handle;
+use crate::open::is_small;
 use client::FileSystem;
 use client::files::Entry;
 use parking_lot::Mutex;
@@ -45,12 +46,16 @@ struct Trees {
 impl KernelReads {
     /// Counts a handle that is being released, if it has requested no data.
     pub fn record(&self, handle: &Handle) {
-        if handle.has_read.load(Relaxed) || handle.preread.lock().is_some() {
+        if handle.has_read.load(Relaxed) {
             return;
         }
         let entry = handle.node.entry();
+        // The `open` of a larger file fetches nothing while the kernel has its pages, so warming it would be waste.
+        if entry.status.folder || entry.status.length == 0 || !is_small(&entry) {
+            return;
+        }
         let mut by_user = self.by_user.lock();
-        if entry.status.folder || (by_user.len() >= USERS_MAX && !by_user.contains_key(&handle.open.uid)) {
+        if by_user.len() >= USERS_MAX && !by_user.contains_key(&handle.open.uid) {
             return;
         }
         let new = || UserReads { fs: handle.fs.clone(), opened: Vec::new() };

@@ -163,6 +163,7 @@ impl Vfs {
         node.state.lock().opened = Some(Instant::now());
         if !self.config.options.passthrough {
             let handle = self.add_handle(caller, node, flags, false);
+            handle.has_read.store(preread.is_some(), Relaxed);
             *handle.preread.lock() = preread;
             return Ok(self.opened(&handle, flags));
         }

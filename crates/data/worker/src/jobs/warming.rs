@@ -2,6 +2,7 @@
 
 use super::TaskRunner;
 use super::task::block_length;
+use crate::block_store::pieces_of;
 use crate::error::WorkerError;
 use crate::master_client::resolve::ResolvedFile;
 use crate::read::{BlockRead, ReadSpec, Reads};
@@ -82,17 +83,19 @@ pub async fn roll(
     let bytes = block_length(&file, due);
     let keeps_spent = {
         let mut yielded_bytes = runner.yielded_bytes.lock();
-        let has_space = *yielded_bytes >= bytes;
-        if !has_space {
-            // The fetch reserves its space at once. Without a victim of its own, it would evict other data.
-            *yielded_bytes += reads.store.yield_place(spent);
+        // The fetch reserves its space at once. Without a victim of its own, it would evict other data.
+        let spent_bytes = if *yielded_bytes < bytes { reads.store.yield_place(spent) } else { 0 };
+        *yielded_bytes += spent_bytes;
+        if *yielded_bytes < bytes {
+            return Ok(TaskResult { keeps_spent: spent_bytes == 0, ..result(WarmOutcome::Full) });
         }
-        let Some(rest) = yielded_bytes.checked_sub(bytes) else { return Ok(result(WarmOutcome::Full)) };
-        *yielded_bytes = rest;
-        has_space
+        *yielded_bytes -= bytes;
+        spent_bytes == 0
     };
     fetch(reads, caller, due).await.inspect_err(|_| *runner.yielded_bytes.lock() += bytes)?;
     reads.store.keep(due);
+    // The read may be hours away, so its delay is no sign of waste.
+    reads.store.prefetch_budget().refund(due, pieces_of(&(0..bytes)));
     Ok(TaskResult { keeps_spent, ..result(WarmOutcome::Loaded) })
 }
 

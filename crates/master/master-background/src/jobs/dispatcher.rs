@@ -161,6 +161,12 @@ impl Dispatcher {
         self.pool.lock().clone()
     }
 
+    /// Returns the pool of `zone`, or all workers.
+    pub fn pool_of(&self, zone: Option<&str>) -> Arc<Pool> {
+        let all = self.pool();
+        zone.map(|name| all.zone(name)).unwrap_or(all)
+    }
+
     /// Returns a worker's capacity for evictable blocks.
     pub fn capacity_bytes(&self, worker: WorkerId) -> u64 {
         self.state.lock().workers.get(&worker).map_or(0, |queue| queue.capacity_bytes)

@@ -13,7 +13,7 @@ mod window;
 pub use tree::Tree;
 
 use super::{Jobs, PRIORITY_MAX};
-use followed::FollowedTrees;
+use followed::{Followed, FollowedTrees};
 use master_shared::Shared;
 use master_shared::error::Error;
 use master_shared::timers::yield_now;
@@ -27,7 +27,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
-use types::{ContainerId, GfsPath, MountId, OperationId, Principal, Right, WorkerId};
+use types::{ContainerId, GfsPath, Monotonic, MountId, OperationId, Principal, Right, WorkerId};
 
 /// No other automatic job has this priority, so it identifies a warming job.
 const PRIORITY: i32 = -PRIORITY_MAX;
@@ -53,6 +53,8 @@ struct Report {
     worker: WorkerId,
     principal: Principal,
     reads: FirstReads,
+    /// The time of its arrival. Reports that have waited in the queue must not make a reader look active.
+    at: Monotonic,
 }
 
 /// The lists of [`FirstReads`] whose files are looked up.
@@ -73,15 +75,6 @@ struct Reader {
 }
 
 impl Warming {
-    /// Queues the reads that a worker has served to `principal`.
-    pub fn report(&self, worker: WorkerId, principal: Principal, reads: FirstReads) {
-        let mut reports = self.reports.lock();
-        if reports.len() < QUEUED_REPORTS_MAX {
-            reports.push(Report { worker, principal, reads });
-            self.reported.notify_one();
-        }
-    }
-
     /// Returns the tree of a warming job.
     pub(super) fn tree_of(&self, spec: &JobSpec, principal: &Principal, roots: &[GfsPath]) -> Option<Arc<Tree>> {
         let root = roots.first().filter(|_| is_warming(spec))?;
@@ -99,6 +92,15 @@ impl Warming {
 }
 
 impl Jobs {
+    /// Queues the reads that a worker has served to `principal`.
+    pub fn report_reads(&self, worker: WorkerId, principal: Principal, reads: FirstReads) {
+        let mut reports = self.warming.reports.lock();
+        if reports.len() < QUEUED_REPORTS_MAX {
+            reports.push(Report { worker, principal, reads, at: self.fs.shared().clock.monotonic() });
+            self.warming.reported.notify_one();
+        }
+    }
+
     /// Returns the roots of the trees whose hits `worker` should report.
     pub fn followed_trees(&self, worker: WorkerId) -> Vec<String> {
         let zone = zone_to_warm(self.fs.shared(), worker);
@@ -199,7 +201,8 @@ impl Detector<'_> {
         });
     }
 
-    async fn handle(&mut self, Report { worker, principal, reads }: &Report) -> Result<(), Error> {
+    async fn handle(&mut self, report: &Report) -> Result<(), Error> {
+        let Report { worker, principal, reads, at } = report;
         if self.jobs.fs.shared().feature_level() < LEVEL_WARMING {
             return Ok(());
         }
@@ -209,7 +212,7 @@ impl Detector<'_> {
         // An epoch ends with hits and the next begins mostly with misses, so this order keeps the two apart.
         for hits in &reads.hits {
             if let Some(tree) = followed.at(&hits.root, zone.as_deref()) {
-                tree.record_hits(principal, &hits.containers, shared.clock.monotonic()).await;
+                tree.record_hits(principal, &hits.containers, *at).await;
             }
         }
         let lists = [
@@ -221,7 +224,7 @@ impl Detector<'_> {
         for (containers, read) in lists {
             for batch in containers.chunks(ENTRIES_PER_STEP) {
                 for container in batch {
-                    readers.extend(self.record(principal, zone.as_deref(), ContainerId(*container), read));
+                    readers.extend(self.record(report, zone.as_deref(), ContainerId(*container), read));
                 }
                 yield_now().await;
             }
@@ -245,7 +248,7 @@ impl Detector<'_> {
     /// Credits a read to its trees. Returns the reader if the read was remembered as a miss outside a job's tree.
     fn record(
         &mut self,
-        principal: &Principal,
+        &Report { ref principal, at, .. }: &Report,
         zone: Option<&str>,
         container: ContainerId,
         read: FirstRead,
@@ -256,7 +259,6 @@ impl Detector<'_> {
         if !tree::is_eligible(&status) {
             return None;
         }
-        let at = shared.clock.monotonic();
         let bytes = super::runner::length(&status);
         let is_miss = read != FirstRead::Warmed;
         let has_space = read != FirstRead::MissedWithoutSpace;
@@ -281,7 +283,9 @@ impl Detector<'_> {
     /// Starts to follow the passes over a tree. The misses that revealed it are the beginning of the first pass.
     fn follow(&self, principal: &Principal, reader: &Reader, root: &GfsPath, misses: &[Miss]) {
         let followed = &self.jobs.warming.followed;
-        if followed.at(root.as_str(), reader.zone.as_deref()).is_none() {
+        // The misses of an epoch can gather in one subdirectory by chance, which must not split its tree.
+        let includes_root = |tree: Arc<Followed>| tree.root == *root || tree.state.lock().passes.follows_epoch();
+        if !followed.above(root, reader.zone.as_deref()).is_some_and(includes_root) {
             let now = self.jobs.fs.shared().clock.monotonic();
             let tree = followed.add(root.clone(), reader.zone.clone(), principal, now);
             let passes = &mut tree.state.lock().passes;

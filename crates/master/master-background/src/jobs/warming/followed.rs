@@ -58,7 +58,7 @@ impl State {
             self.paused_until = now + SHARED_PAUSE;
         }
         self.reader.clone_from(reader);
-        self.read_at = now;
+        self.read_at = self.read_at.max(now);
         &mut self.passes
     }
 }
@@ -99,13 +99,17 @@ impl FollowedTrees {
         self.trees.lock().iter().find(|tree| path.is_within(&tree.root) && tree.zone.as_deref() == zone).cloned()
     }
 
-    /// Starts to follow a tree, if necessary in place of the one that has been idle longest.
+    /// Starts to follow a tree, if necessary in place of the one that has been idle longest. Trees that were read only
+    /// once go first, so that a scan of many directories does not erase a paused training.
     pub fn add(&self, root: GfsPath, zone: Option<String>, reader: &Principal, now: Monotonic) -> Arc<Followed> {
         let state = State { passes: Passes::default(), reader: reader.clone(), read_at: now, paused_until: now };
         let state = Mutex::new(state);
         let tree = Arc::new(Followed { root, zone, state, window: StoreWindow::default(), has_spent: Notify::new() });
         let mut trees = self.trees.lock();
-        trees.sort_by_cached_key(|tree| Reverse(tree.state.lock().read_at));
+        trees.sort_by_cached_key(|tree| {
+            let state = tree.state.lock();
+            Reverse((state.passes.has_whole_pass(), state.read_at))
+        });
         trees.truncate(TREES_MAX - 1);
         trees.push(Arc::clone(&tree));
         trees.sort_by_key(|tree| Reverse(tree.root.depth()));
@@ -195,11 +199,13 @@ mod tests {
     #[test]
     fn the_number_of_trees_and_their_memory_are_bounded() {
         let trees = FollowedTrees::default();
-        for number in 0..100 {
+        rolling_tree(&trees);
+        for number in 20..100 {
             trees.add(path(&format!("/n/{number}")), None, &user("ann"), at(number));
         }
         assert_eq!(trees.all().len(), TREES_MAX);
-        assert!(trees.at("/n/0", None).is_none());
+        assert!(trees.at("/n/20", None).is_none());
+        assert!(trees.at("/n/t", None).is_some(), "a scan spares a paused training");
         let large = trees.at("/n/99", None).expect("the latest tree");
         for file in 0..100_000 {
             large.state.lock().passes.record_hit(ContainerId(file << 32), at(100));

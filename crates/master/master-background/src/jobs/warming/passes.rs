@@ -21,6 +21,8 @@ const RUN_FILES_DIVISOR: u64 = 16;
 const SHARED_PERCENT_MIN: u64 = 75;
 /// At most 1/N of its files recur within it.
 const FREQUENT_DIVISOR: u64 = 8;
+/// A pass stops rolling once workers have kept this many spent files in a row, as they do if all were loaded.
+const REFUSALS_MAX: u32 = 256;
 
 #[derive(Default)]
 pub struct Passes {
@@ -45,7 +47,10 @@ pub struct Passes {
     rolled_bytes: u64,
     /// The bytes that the last pass without rolling missed.
     allowance_bytes: u64,
-    /// Whether the last whole pass needed nothing from the store.
+    refusals: u32,
+    /// Whether the last whole pass was an epoch.
+    follows_epoch: bool,
+    /// Whether it needed nothing from the store.
     fits: bool,
 }
 
@@ -120,9 +125,9 @@ impl Passes {
     fn end_pass(&mut self) {
         let ended = std::mem::replace(&mut self.current, std::mem::take(&mut self.run));
         let shared = ended.files.intersection_len(&self.previous);
-        let is_epoch = 100 * shared >= SHARED_PERCENT_MIN * ended.count.max(self.previous.len())
+        self.follows_epoch = 100 * shared >= SHARED_PERCENT_MIN * ended.count.max(self.previous.len())
             && self.frequent.len() <= shared / FREQUENT_DIVISOR;
-        self.due = if is_epoch { &ended.files - &self.frequent } else { Files::new() };
+        self.due = if self.follows_epoch { &ended.files - &self.frequent } else { Files::new() };
         self.due_by_worker.clear();
         self.previous = ended.files;
         self.repeats = Counted::default();
@@ -135,6 +140,15 @@ impl Passes {
         self.fits = self.missed_bytes + self.rolled_bytes == 0;
         self.missed_bytes = 0;
         self.rolled_bytes = 0;
+        self.refusals = 0;
+    }
+
+    pub fn has_whole_pass(&self) -> bool {
+        !self.previous.is_empty()
+    }
+
+    pub fn follows_epoch(&self) -> bool {
+        self.follows_epoch
     }
 
     pub fn fits(&self) -> bool {
@@ -144,7 +158,7 @@ impl Passes {
     /// Returns whether this pass follows an epoch, and has files and allowance left.
     pub fn may_roll(&self) -> bool {
         let has_due = !self.due.is_empty() || self.due_by_worker.values().any(|files| !files.is_empty());
-        has_due && self.missed_bytes + self.rolled_bytes < self.allowance_bytes
+        has_due && self.refusals < REFUSALS_MAX && self.missed_bytes + self.rolled_bytes < self.allowance_bytes
     }
 
     /// Removes and returns a cached file that this pass has read.
@@ -189,6 +203,11 @@ impl Passes {
     /// Reverses [`Passes::charge`] for a fetch that was not sent.
     pub fn refund(&mut self, bytes: u64) {
         self.rolled_bytes = self.rolled_bytes.saturating_sub(bytes);
+    }
+
+    /// Notes whether a worker has refused to replace the spent file that it was offered.
+    pub fn record_offer(&mut self, is_refused: bool) {
+        self.refusals = if is_refused { self.refusals + 1 } else { 0 };
     }
 
     /// Returns an upper estimate of the memory that the sets use.

@@ -70,7 +70,7 @@ struct Roll<'a> {
 impl Roll<'_> {
     /// Replaces spent files until the tree stops rolling, and returns the tree.
     async fn run(self) -> Arc<Followed> {
-        let tasks_max = TASKS_PER_WORKER * self.pool().attainable(u32::MAX);
+        let tasks_max = TASKS_PER_WORKER * self.jobs.dispatcher.pool_of(self.tree.zone.as_deref()).attainable(u32::MAX);
         let spent = stream::unfold(&self, |roll| async move { Some((roll.next_spent().await?, roll)) });
         spent.for_each_concurrent(tasks_max, |file| self.replace(file)).await;
         self.tree
@@ -96,10 +96,10 @@ impl Roll<'_> {
     async fn replace(&self, spent: ContainerId) {
         let shared = self.jobs.fs.shared();
         let Some(block) = spent.block(0) else { return };
-        let pool = self.pool();
+        let pool = self.jobs.dispatcher.pool_of(self.tree.zone.as_deref());
         let Some(worker) = pool.place(block, &pool.holders(shared, block, 1).complete, 1).pop() else { return };
         while let Some(due) = self.next_due(&pool, worker).await {
-            if self.fetch(worker, due, spent).await != Some(Spent::Kept) {
+            if self.fetch(worker, due, spent).await.is_none() {
                 return;
             }
         }
@@ -121,8 +121,8 @@ impl Roll<'_> {
         None
     }
 
-    /// Runs one task. Returns `None` if it fails, which leaves the file to its reader.
-    async fn fetch(&self, worker: WorkerId, due: ContainerId, spent: ContainerId) -> Option<Spent> {
+    /// Runs one task, and returns `Some` if `spent` still has its place to give. A failure leaves `due` to its reader.
+    async fn fetch(&self, worker: WorkerId, due: ContainerId, spent: ContainerId) -> Option<()> {
         let fs = &self.jobs.fs;
         let reader = self.tree.state.lock().reader.clone();
         // A mount can report any id, but must not displace the files of others.
@@ -132,7 +132,7 @@ impl Roll<'_> {
         }
         let Some(status) = self.readable(&reader, due) else {
             yield_now().await;
-            return Some(Spent::Kept);
+            return Some(());
         };
         let bytes = length(&status);
         let wire_id = |file: ContainerId| Some(file.block(0)?.to_wire().cast_unsigned());
@@ -146,13 +146,16 @@ impl Roll<'_> {
         let result = self.tasks.run(worker, task, bytes).await;
         let result = result.inspect_err(|it| tracing::debug!(%due, why = %it.reason, "cannot roll a file in")).ok()?;
         let passes = &mut self.tree.state.lock().passes;
-        if result.warm_outcome() != WarmOutcome::Loaded {
+        let outcome = result.warm_outcome();
+        passes.record_offer(outcome == WarmOutcome::Full && result.keeps_spent);
+        if outcome != WarmOutcome::Loaded {
             passes.refund(bytes);
         }
-        if result.warm_outcome() == WarmOutcome::Full {
+        if outcome == WarmOutcome::Full {
             passes.put_back(worker, due);
+            return None;
         }
-        Some(if result.keeps_spent { Spent::Kept } else { Spent::Replaced })
+        result.keeps_spent.then_some(())
     }
 
     /// Returns a file of the tree, if warming may load it and `reader` may read it.
@@ -164,17 +167,4 @@ impl Roll<'_> {
         let is_current = resolved.inode.container == file && resolved.path.is_within(&self.tree.root);
         (is_current && tree::is_eligible(&status)).then_some(status)
     }
-
-    /// Returns the workers that the reader uses.
-    fn pool(&self) -> Arc<Pool> {
-        let all = self.jobs.dispatcher.pool();
-        self.tree.zone.as_ref().map(|name| all.zone(name)).unwrap_or(all)
-    }
-}
-
-/// What a task has done with the spent file that it was offered.
-#[derive(PartialEq, Eq)]
-enum Spent {
-    Kept,
-    Replaced,
 }

@@ -145,8 +145,7 @@ impl Tree {
 
     /// Returns the workers that the reader uses.
     fn pool(&self, context: &Context<'_>) -> Arc<Pool> {
-        let all = context.dispatcher.pool();
-        self.reader.zone.as_ref().map(|name| all.zone(name)).unwrap_or(all)
+        context.dispatcher.pool_of(self.reader.zone.as_deref())
     }
 
     fn record_full(&self, context: &Context<'_>, worker: WorkerId) {

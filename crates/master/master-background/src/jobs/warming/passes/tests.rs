@@ -176,6 +176,15 @@ fn a_pass_fetches_at_most_what_the_last_one_missed() {
 }
 
 #[test]
+fn a_pass_gives_up_only_if_no_spent_file_can_be_replaced() {
+    let mut passes = in_third_pass(FILES);
+    (1..=2 * REFUSALS_MAX).for_each(|offer| passes.record_offer(offer % 100 != 0));
+    assert!(passes.may_roll());
+    (0..REFUSALS_MAX).for_each(|_| passes.record_offer(true));
+    assert!(!passes.may_roll());
+}
+
+#[test]
 fn a_pass_without_misses_shows_that_the_tree_fits() {
     let mut passes = in_third_pass(FILES);
     let mut now = Monotonic(Duration::from_secs(3_600));
