@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use types::{GfsPath, RecentMap};
 
 /// A larger page is not kept. A full page of small files has about two thirds of this size.
-const PAGE_BYTES_MAX: usize = 512 << 10;
+const PAGE_BYTES_MAX: usize = 1 << 20;
 
 pub(super) struct KnownPages(Mutex<RecentMap<Position, SharedPage>>);
 

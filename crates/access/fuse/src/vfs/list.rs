@@ -21,7 +21,7 @@ use tokio::sync::OwnedMutexGuard;
 use tokio::task::yield_now;
 use tokio_util::task::AbortOnDropHandle;
 
-const PAGE_ENTRIES: usize = 256;
+const PAGE_ENTRIES: usize = 512;
 /// The offset of the first entry after `.` and `..`.
 const FIRST_OFFSET: u64 = 2;
 
