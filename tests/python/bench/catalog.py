@@ -53,6 +53,7 @@ PARTS = {
     "activity": Part("The cost of counting reads by directory and user; 1 minute"),
     "savings": Part("Store traffic and cost for a skewed mix of reads, at four cache sizes; 2 minutes"),
     "full-cache": Part("Store bytes of epochs, hot sets and new data in a full cache"),
+    "waits": Part("The share of a training's reads that wait for the store, at five cache sizes; 2 minutes"),
     "growth": Part("Cost per call at ten times the files, entries and clients, and scaling with workers; 5 minutes"),
     "metacache": Part("Renames with a full metadata cache, under LRU and the baseline RANDOM; 2 minutes"),
     "block-reports": Part("A heartbeat's blocks, against lookups through the cache", rust_rows=["block-reports"]),
