@@ -2,7 +2,7 @@
 
 The caches, the journal segments and the retention of operation ids are so small that they fill early. A worker's cache
 of read permissions does not fill in this time, and its pool of disk threads keeps the size of the largest burst.
-`levels.py` has the rule for memory, descriptors, threads and disk use.
+`levels.py` has the rule for memory, descriptors, threads and disk use. `soak_plateau.py` has the other rows.
 """
 
 import collections
@@ -19,7 +19,7 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from bench import harness, soak_workloads
+from bench import harness, soak_plateau, soak_workloads
 from bench.driver import MIB, Driver, anonymous_bytes, cpu_seconds
 from bench.harness import REPORTS, Figure, Run
 from bench.levels import TOLERANCE, Levels
@@ -201,4 +201,11 @@ def disk_mib(directory: Path) -> float:
 
 
 if __name__ == "__main__":
-    harness.main({"soak": soak})
+    harness.main(
+        {
+            "soak": soak,
+            "files": soak_plateau.files,
+            "directories": soak_plateau.directories,
+            "connections": soak_plateau.connections,
+        }
+    )
