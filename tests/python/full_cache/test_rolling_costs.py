@@ -114,6 +114,19 @@ def test_an_idle_reader_causes_no_fetches_and_gains_again_when_it_returns(start_
     assert_gains(Shares.of(store, reads + load(job.readers, epoch[pause:] + job.next_epoch())))
 
 
+def test_a_directory_that_the_reader_may_no_longer_enter_is_not_fetched(start_training_cache, connect, data_set):
+    files = data_set()
+    cache = start_training_cache(files)
+    job = TrainingJob(cache.proxy, [connect(cache, user="alice")], files)
+    job.run(WARM_UP_EPOCHS)
+    closed = f"{files[0].key.partition('/')[0]}/0"
+    cache.cluster.cli("fs", "chmod", "700", f"/data/{closed}")
+    closed_meter = cache.meter([file for file in files if file.key.startswith(f"{closed}/")])
+    shares = job.read([file for file in job.next_epoch() if not file.key.startswith(f"{closed}/")])
+    assert shares.prefetches >= PREFETCHES_MIN
+    assert closed_meter() == 0
+
+
 class ThreeMasters(SplitCluster):
     def __init__(self, directory, settings):
         super().__init__(directory, settings)

@@ -122,7 +122,10 @@ fn open_to_all(table: &mut Table) {
     open("/goosefs.v1.Workers", "ListWorkers");
     open("/goosefs.v1.Limits", "ListLimits");
     open("/goosefs.v1.Upgrades", "GetUpgrade");
-    open("/goosefs.v1.Savings", "GetSavings ReportFallback ReportOpens GetZones GetRates GetActivity GetActivityReport");
+    open(
+        "/goosefs.v1.Savings",
+        "GetSavings ReportFallback ReportOpens GetZones GetRates GetActivity GetActivityReport",
+    );
     // These calls reach only the caller's own operations.
     open("/goosefs.v1.TreeOperations", "ListTreeOperations StopRename");
     open(BLOCK_WORKER, "CheckBlocks");

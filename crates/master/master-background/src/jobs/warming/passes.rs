@@ -43,6 +43,8 @@ pub struct Passes {
     due: Files,
     /// Files that were taken from `due`, by the worker that would cache them.
     due_by_worker: BTreeMap<WorkerId, Files>,
+    /// The files that this pass has fetched ahead of its reader.
+    rolled: Files,
     missed_bytes: u64,
     rolled_bytes: u64,
     /// The bytes that the last pass without rolling missed.
@@ -129,11 +131,14 @@ impl Passes {
             && self.frequent.len() <= shared / FREQUENT_DIVISOR;
         self.due = if self.follows_epoch { &ended.files - &self.frequent } else { Files::new() };
         self.due_by_worker.clear();
+        // A file that was fetched in vain has left the data set. It would never be read, and so never make way.
+        let abandoned = std::mem::take(&mut self.rolled) - &ended.files;
         self.previous = ended.files;
         self.repeats = Counted::default();
         self.frequent_before = std::mem::take(&mut self.frequent);
         self.spent &= &self.current.files;
         self.spent -= &self.frequent_before;
+        self.spent |= abandoned;
         if self.rolled_bytes == 0 {
             self.allowance_bytes = self.missed_bytes;
         }
@@ -196,12 +201,14 @@ impl Passes {
     }
 
     /// Counts a fetch against the allowance.
-    pub fn charge(&mut self, bytes: u64) {
+    pub fn charge(&mut self, file: ContainerId, bytes: u64) {
+        self.rolled.insert(file.0);
         self.rolled_bytes += bytes;
     }
 
     /// Reverses [`Passes::charge`] for a fetch that was not sent.
-    pub fn refund(&mut self, bytes: u64) {
+    pub fn refund(&mut self, file: ContainerId, bytes: u64) {
+        self.rolled.remove(file.0);
         self.rolled_bytes = self.rolled_bytes.saturating_sub(bytes);
     }
 
@@ -214,7 +221,7 @@ impl Passes {
     pub fn memory_bytes(&self) -> u64 {
         let counted = [&self.current, &self.run, &self.repeats].map(|counted| &counted.files);
         let recent = [&self.recent.newer, &self.recent.older];
-        let others = [&self.previous, &self.frequent, &self.frequent_before, &self.spent, &self.due];
+        let others = [&self.previous, &self.frequent, &self.frequent_before, &self.spent, &self.due, &self.rolled];
         let sets = counted.into_iter().chain(recent).chain(others).chain(self.due_by_worker.values());
         sets.flat_map(Files::bitmaps).map(|(_, bitmap)| memory_bytes(bitmap)).sum()
     }

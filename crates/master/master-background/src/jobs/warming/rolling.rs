@@ -142,14 +142,14 @@ impl Roll<'_> {
             return None;
         }
         // A task that fails may have fetched its bytes.
-        self.tree.state.lock().passes.charge(bytes);
+        self.tree.state.lock().passes.charge(due, bytes);
         let result = self.tasks.run(worker, task, bytes).await;
         let result = result.inspect_err(|it| tracing::debug!(%due, why = %it.reason, "cannot roll a file in")).ok()?;
         let passes = &mut self.tree.state.lock().passes;
         let outcome = result.warm_outcome();
         passes.record_offer(outcome == WarmOutcome::Full && result.keeps_spent);
         if outcome != WarmOutcome::Loaded {
-            passes.refund(bytes);
+            passes.refund(due, bytes);
         }
         if outcome == WarmOutcome::Full {
             passes.put_back(worker, due);
@@ -161,9 +161,12 @@ impl Roll<'_> {
     /// Returns a file of the tree, if warming may load it and `reader` may read it.
     fn readable(&self, reader: &Principal, file: ContainerId) -> Option<Status> {
         let fs = &self.jobs.fs;
-        let status = fs.shared().read_any(|read| meta::by_container(read, file)).ok()??;
+        let caller = fs.caller(reader);
+        let path = fs.shared().read_any(|read| meta::by_container(read, file)).ok()??.spot.path;
+        // The walk checks the directories above the file. A worker may still remember an earlier permission.
+        let status = fs.shared().read_any(|read| meta::status(read, &caller, &path)).ok()?.ok()?;
         let resolved = &status.spot;
-        fs.caller(reader).check(Right::READ, &resolved.inode, &resolved.path).ok()?;
+        caller.check(Right::READ, &resolved.inode, &resolved.path).ok()?;
         let is_current = resolved.inode.container == file && resolved.path.is_within(&self.tree.root);
         (is_current && tree::is_eligible(&status)).then_some(status)
     }

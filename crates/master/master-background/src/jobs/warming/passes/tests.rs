@@ -51,7 +51,7 @@ impl Cache {
         {
             if self.files.remove(&spent) {
                 self.files.insert(due);
-                self.passes.charge(1);
+                self.passes.charge(due, 1);
                 self.counts.fetches += 1;
             } else {
                 self.passes.put_back(WORKER, due);
@@ -143,6 +143,19 @@ fn no_workload_fetches_over_three_points_more() {
     }
 }
 
+#[test]
+fn files_that_have_left_the_data_set_make_way_in_the_next_epoch() {
+    let mut cache = Cache::default();
+    let mut random = SmallRng::seed_from_u64(1);
+    let first_kept = FILES / 5;
+    for first in [0, 0, 0, 0, first_kept, first_kept] {
+        shuffled(&mut random, first..FILES).into_iter().for_each(|file| cache.read(ContainerId(file), true));
+    }
+    // The others were cached before the change, and are left to the eviction policy.
+    let dropped = cache.files.range(..ContainerId(first_kept)).count() as u64;
+    assert!(dropped < first_kept / 2, "{dropped} of {first_kept} are cached");
+}
+
 /// Returns the state after a reader has missed `files` twice in order, and has begun a third pass.
 fn in_third_pass(files: u64) -> Passes {
     let mut passes = Passes::default();
@@ -169,9 +182,9 @@ fn each_worker_gets_all_of_its_own_unread_files() {
 #[test]
 fn a_pass_fetches_at_most_what_the_last_one_missed() {
     let mut passes = in_third_pass(FILES);
-    passes.charge(FILES / 2);
+    passes.charge(ContainerId(FILES - 1), FILES / 2);
     assert!(passes.may_roll());
-    passes.charge(FILES / 2);
+    passes.charge(ContainerId(FILES - 1), FILES / 2);
     assert!(!passes.may_roll());
 }
 
