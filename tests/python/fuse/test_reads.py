@@ -200,7 +200,7 @@ def test_a_listing_carries_attributes_and_can_be_resumed(mount_tree):
 
 @pytest.mark.not_about_open
 def test_a_listing_fetches_each_page_once_and_follows_changes(start_local, start_mount, tmp_path):
-    names, cluster = [f"{n:03}" for n in range(800)], start_local()
+    names, cluster = [f"{n:04}" for n in range(1600)], start_local()
     (tmp_path / "store/d").mkdir(parents=True)
     for name in names:
         (tmp_path / "store/d" / name).touch()
@@ -214,7 +214,7 @@ def test_a_listing_fetches_each_page_once_and_follows_changes(start_local, start
     with os.scandir(mount / "d") as entries:
         next(entries)
         # This name is on the page that is fetched in advance.
-        (mount / "d" / names.pop(400)).unlink()
+        (mount / "d" / names.pop(800)).unlink()
         cluster.cli("fs", "mv", "/data/d", "/data/moved")
         cluster.cli("fs", "mkdir", "/data/d")
         assert [entry.name for entry in entries] == names[1:]
@@ -233,7 +233,7 @@ def test_a_pause_in_a_listing_costs_lookups_only_for_the_names_that_the_program_
         next(entries)
         time.sleep(1.5)
         assert [entry.name for entry in entries if entry.stat().st_size == 0] == names[1:]
-    # One buffer of glibc has 146 of these names. The two pages that the daemon holds have 512.
+    # One buffer of glibc has 146 of these names. The two pages that the daemon holds have all of them.
     assert calls["Lookup"] < 400, calls
 
 

@@ -17,7 +17,7 @@ from stores.s3 import clean_environment
 
 OPENS = 20
 # Three pages.
-NAMES = [f"{number:03}" for number in range(600)]
+NAMES = [f"{number:04}" for number in range(1200)]
 # A first listing takes several hundred bytes for each entry.
 BYTES_PER_ENTRY_MIN = 100
 UNCHANGED_BYTES_MAX = 8192
@@ -151,15 +151,15 @@ def list_counting(mount):
 
 
 def check_changes_are_listed(writer, reader):
-    (writer / "d/100").write_bytes(b"longer")
-    (writer / "d/300").chmod(0o600)
-    (writer / "d/550").unlink()
-    (writer / "d/link").symlink_to("100")
+    (writer / "d/0100").write_bytes(b"longer")
+    (writer / "d/0600").chmod(0o600)
+    (writer / "d/1100").unlink()
+    (writer / "d/link").symlink_to("0100")
     for _ in range(2):
         entries, _ = list_counting(reader)
-        assert list(entries) == [*(name for name in NAMES if name != "550"), "link"]
-        assert entries["100"].st_size == len(b"longer")
-        assert stat.S_IMODE(entries["300"].st_mode) == 0o600
+        assert list(entries) == [*(name for name in NAMES if name != "1100"), "link"]
+        assert entries["0100"].st_size == len(b"longer")
+        assert stat.S_IMODE(entries["0600"].st_mode) == 0o600
 
 
 def test_only_the_changed_pages_of_a_listing_are_sent_again(start_listed, start_mount):
@@ -174,9 +174,9 @@ def test_only_the_changed_pages_of_a_listing_are_sent_again(start_listed, start_
     assert again == first and unchanged_bytes < UNCHANGED_BYTES_MAX
     assert calls["ListEntries"] == 3
 
-    os.utime(writer / "d/599", (5, 5))
+    os.utime(writer / "d/1199", (5, 5))
     touched, one_page_bytes = list_counting(reader)
-    assert touched["599"].st_mtime == 5 and one_page_bytes < first_bytes / 3
+    assert touched["1199"].st_mtime == 5 and one_page_bytes < first_bytes / 3
 
     check_changes_are_listed(writer, reader)
     assert list_counting(reader)[1] < UNCHANGED_BYTES_MAX
@@ -186,10 +186,10 @@ def test_a_known_page_shows_outside_changes_after_a_recheck_and_survives_a_resta
     cluster = start_listed()
     mount = start_mount(cluster, options=LONG_TIMEOUTS)
     list_counting(mount)
-    (tmp_path / "store/d/007").write_bytes(b"outside")
+    (tmp_path / "store/d/0007").write_bytes(b"outside")
     cluster.cli("fs", "loadMetadata", "-R", "-F", "/data/d")
     entries, _ = list_counting(mount)
-    assert entries["007"].st_size == len(b"outside")
+    assert entries["0007"].st_size == len(b"outside")
     cluster.restart()
     assert list_counting(mount)[0] == entries
 
