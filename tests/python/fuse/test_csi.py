@@ -278,6 +278,11 @@ def test_open_files_and_locks_survive_every_restart(secured, node, volume, pod, 
     assert int(secured.cli("fs", "cat", f"{volume['path']}/count")) == 60
 
 
+def waits_for_a_page(pid):
+    """Returns whether a thread of the process sleeps uninterruptibly."""
+    return "D" in subprocess.check_output(["ps", "-L", "-o", "state=", "-p", str(pid)], text=True)
+
+
 def test_a_stopping_supervisor_lets_one_daemon_finish_a_slow_read(cluster, bucket, proxy, tmp_path, start_process):
     """Each new daemon drops the pages of files that are open for writing, so one of its threads waits for the read."""
     bucket.put_many({"f": b"data"})
@@ -296,6 +301,8 @@ def test_a_stopping_supervisor_lets_one_daemon_finish_a_slow_read(cluster, bucke
             first = daemon(observer)
             os.kill(first, SIGKILL)
             eventually(lambda: daemon(observer) != first)
+            # A daemon that is stopped before that thread waits can simply exit.
+            eventually(lambda: waits_for_a_page(daemon(observer)), what="a thread that waits for the read")
             node.processes["mounts"].terminate()
             eventually(lambda: node.log().count("starting another") >= 2, START_SECONDS, "a handover")
             last = daemon(observer)
