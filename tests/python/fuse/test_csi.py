@@ -303,11 +303,18 @@ def test_a_stopping_supervisor_lets_one_daemon_finish_a_slow_read(cluster, bucke
             eventually(lambda: daemon(observer) != first)
             # A daemon that is stopped before that thread waits can simply exit.
             eventually(lambda: waits_for_a_page(daemon(observer)), what="a thread that waits for the read")
-            node.processes["mounts"].terminate()
-            eventually(lambda: node.log().count("starting another") >= 2, START_SECONDS, "a handover")
-            last = daemon(observer)
-            consistently(lambda: daemon(observer) == last, 2)
-        assert node.processes["mounts"].wait(START_SECONDS) == 0
+            supervisor = node.processes["mounts"]
+            supervisor.terminate()
+
+            def has_handed_over():
+                return node.log().count("starting another") >= 2
+
+            # Recent kernels let that thread be killed, so the supervisor needs no further daemon to leave.
+            eventually(lambda: has_handed_over() or supervisor.poll() is not None, START_SECONDS, "a handover")
+            if has_handed_over():
+                last = daemon(observer)
+                consistently(lambda: daemon(observer) == last, 2)
+        assert supervisor.wait(START_SECONDS) == 0
         node.start("mounts")
         assert reader.result() == b"data"
 
