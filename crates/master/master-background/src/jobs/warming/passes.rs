@@ -37,6 +37,10 @@ pub struct Passes {
     /// Those of the previous pass. They are left to the eviction policy.
     frequent_before: Files,
     recent: Recent,
+    /// The reads of this pass that followed another read of their file too closely to count.
+    uncounted_reads: u64,
+    /// Whether the previous pass had many of them.
+    has_followers: bool,
     /// The hits of this pass whose place has not been offered to another file.
     spent: Files,
     /// The files of the previous epoch that have not been considered for a fetch. It is empty after any other pass.
@@ -71,31 +75,39 @@ impl Counted {
     }
 }
 
-/// The files that were counted in this [`SAME_READ_PERIOD`] and in the one before it.
+/// The reads of this [`SAME_READ_PERIOD`] and of the one before it.
 #[derive(Default)]
 struct Recent {
     period: u128,
-    newer: Files,
-    older: Files,
+    newer: Period,
+    older: Period,
+}
+
+#[derive(Default)]
+struct Period {
+    counted: Files,
+    /// The hits that a follower may still read. They are not spent yet.
+    held: Files,
 }
 
 impl Recent {
-    /// Returns whether a read counts.
-    fn admit(&mut self, file: u64, now: Monotonic) -> bool {
+    /// Moves on to the period of `now`, and returns the hits that need to be held no longer.
+    fn advance(&mut self, now: Monotonic) -> Files {
         let period = now.0.as_nanos() / SAME_READ_PERIOD.as_nanos();
-        if period > self.period {
-            let newer = std::mem::take(&mut self.newer);
-            self.older = if period == self.period + 1 { newer } else { Files::new() };
-            self.period = period;
+        let mut released = Files::new();
+        for _ in (self.period..period).take(2) {
+            released |= std::mem::replace(&mut self.older, std::mem::take(&mut self.newer)).held;
         }
-        !self.older.contains(file) && self.newer.insert(file)
+        self.period = self.period.max(period);
+        released
     }
 }
 
 impl Passes {
     pub fn record_hit(&mut self, file: ContainerId, now: Monotonic) {
         if self.record(file.0, now) && !self.frequent_before.contains(file.0) {
-            self.spent.insert(file.0);
+            let hits = if self.has_followers { &mut self.recent.newer.held } else { &mut self.spent };
+            hits.insert(file.0);
         }
     }
 
@@ -107,7 +119,10 @@ impl Passes {
 
     /// Returns whether the read counts.
     fn record(&mut self, file: u64, now: Monotonic) -> bool {
-        if !self.recent.admit(file, now) {
+        // A union with an owned set would first count both.
+        self.spent |= &self.recent.advance(now);
+        if self.recent.older.counted.contains(file) || !self.recent.newer.counted.insert(file) {
+            self.uncounted_reads += 1;
             return false;
         }
         self.run.insert(file);
@@ -115,7 +130,7 @@ impl Passes {
             self.repeats.insert(file);
         }
         if (self.run.count - self.repeats.count) * RUN_TOLERANCE_DIVISOR > self.run.count {
-            self.frequent |= std::mem::take(&mut self.repeats).files;
+            self.frequent |= &std::mem::take(&mut self.repeats).files;
             self.run = Counted::default();
         } else if self.run.count >= RUN_FILES_MIN + self.current.count / RUN_FILES_DIVISOR {
             self.end_pass();
@@ -131,6 +146,7 @@ impl Passes {
             && self.frequent.len() <= shared / FREQUENT_DIVISOR;
         self.due = if self.follows_epoch { &ended.files - &self.frequent } else { Files::new() };
         self.due_by_worker.clear();
+        self.has_followers = std::mem::take(&mut self.uncounted_reads) > ended.count / FREQUENT_DIVISOR;
         // A file that was fetched in vain has left the data set. It would never be read, and so never make way.
         let abandoned = std::mem::take(&mut self.rolled) - &ended.files;
         self.previous = ended.files;
@@ -220,7 +236,7 @@ impl Passes {
     /// Returns an upper estimate of the memory that the sets use.
     pub fn memory_bytes(&self) -> u64 {
         let counted = [&self.current, &self.run, &self.repeats].map(|counted| &counted.files);
-        let recent = [&self.recent.newer, &self.recent.older];
+        let recent = [&self.recent.newer, &self.recent.older].into_iter().flat_map(|it| [&it.counted, &it.held]);
         let others = [&self.previous, &self.frequent, &self.frequent_before, &self.spent, &self.due, &self.rolled];
         let sets = counted.into_iter().chain(recent).chain(others).chain(self.due_by_worker.values());
         sets.flat_map(Files::bitmaps).map(|(_, bitmap)| memory_bytes(bitmap)).sum()

@@ -129,7 +129,7 @@ fn with_a_third_cached_under_45_percent_of_an_epochs_reads_wait() {
 }
 
 #[test]
-fn reading_each_file_twice_in_a_row_is_still_an_epoch() {
+fn a_file_keeps_its_place_for_a_second_reader_who_follows_closely() {
     let (_, epoch) = EPOCHS[5];
     assert!(3 * train(epoch, true).waits < 2 * train(epoch, false).waits);
 }
