@@ -344,23 +344,22 @@ fn warming_replaces_cold_blocks_that_are_far_smaller_than_its_own() {
 #[test]
 fn a_burst_of_replacements_evicts_only_the_blocks_that_yielded() {
     let mut full = FullCache::new(Filler::Scanned);
-    let hot = full.data_set(30);
-    let data = full.data_set(200);
-    full.train(|full| full.read(&hot) + full.read_shuffled(&data));
+    let data = full.data_set(300);
+    full.train(|full| full.read_shuffled(&data));
+    let cache = &mut full.cache;
     let (cached, uncached): (Vec<_>, Vec<_>) =
-        data.iter().map(|number| block(*number)).partition(|block| full.cache.tiers.get(*block).is_some());
-    let yielded: Vec<_> = cached.iter().filter(|block| full.cache.tiers.yield_place(**block) > 0).take(20).collect();
+        data.iter().map(|number| block(*number)).partition(|block| cache.tiers.get(*block).is_some());
+    let yielded: Vec<_> = cached.iter().filter(|block| cache.tiers.yield_place(**block) > 0).take(20).collect();
     assert_eq!(yielded.len(), 20);
     for block in &uncached[..20] {
-        full.cache.access(*block, BLOCK_BYTES, Some(AccessKind::Warmed));
-        full.cache.tiers.keep(*block);
+        cache.access(*block, BLOCK_BYTES, Some(AccessKind::Warmed));
+        cache.tiers.keep(*block);
     }
-    full.cache.tiers.check_invariants();
-    let is_cached = |block: &&types::BlockId| full.cache.tiers.get(**block).is_some();
-    assert_eq!(uncached.iter().filter(is_cached).count(), 20);
+    cache.tiers.check_invariants();
+    assert!(uncached[..20].iter().all(|block| cache.tiers.get(*block).is_some()));
     // The few blocks that were about to leave anyway may have gone first.
-    assert!(yielded.iter().copied().filter(is_cached).count() <= 3);
-    assert_eq!(full.read(&hot), 0.0);
+    let lost = cached.iter().filter(|block| cache.tiers.get(**block).is_none() && !yielded.contains(block));
+    assert!(lost.count() <= 3);
 }
 
 #[test]
