@@ -4,6 +4,7 @@ import contextlib
 import os
 import re
 import shutil
+import signal
 import subprocess
 from collections.abc import Iterator
 
@@ -164,6 +165,21 @@ def test_held_links_and_modes_stop_the_next_mount(user, uri, change):
         assert NOTICE in user.mount(uri, "-o", "ignore_held_state").output
         user.cli("umount", "mnt")
     assert user.mount(uri).directory("state") == old.directory("state")
+
+
+@pytest.mark.full
+def test_the_refusal_does_not_wait_for_another_mount_that_hangs(user, uri, request):
+    other = user.mount(uri, "-o", "attr_timeout=0", at="other")
+    directory = os.open(other / "hr", os.O_RDONLY)
+    request.addfinalizer(lambda: os.close(directory))
+    old = user.mount(uri)
+    (old / "latest").symlink_to("hr")
+    frozen = other.pids
+    with unmounted_but_open(old), contextlib.ExitStack() as cleanup:
+        for pid in frozen:
+            os.kill(pid, signal.SIGSTOP)
+            cleanup.callback(os.kill, pid, signal.SIGCONT)
+        assert f"process {old.pids[0]}" in user.refusal("mount", uri, "mnt")
 
 
 @pytest.mark.full

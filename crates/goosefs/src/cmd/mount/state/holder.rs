@@ -49,7 +49,11 @@ async fn has_changes(directory: &Path, store: &Store) -> anyhow::Result<bool> {
 /// Returns the id of the process that holds `directory`, unless it is in another process namespace.
 pub fn process_id(directory: &Path) -> Option<u32> {
     let lock = directory.join(LOCK_FILE);
-    let descriptors = glob::glob("/proc/[0-9]*/fd/*").ok()?.flatten();
-    let mut of_lock = descriptors.filter(|descriptor| descriptor.read_link().is_ok_and(|file| file == lock));
-    of_lock.find_map(|descriptor| descriptor.parent()?.parent()?.file_name()?.to_str()?.parse().ok())
+    // Only the links are read. Their targets may be in a mount that no longer responds.
+    let holds_lock = |process: &u32| {
+        let mut descriptors = std::fs::read_dir(format!("/proc/{process}/fd")).into_iter().flatten().flatten();
+        descriptors.any(|descriptor| descriptor.path().read_link().is_ok_and(|file| file == lock))
+    };
+    let names = std::fs::read_dir("/proc").ok()?.flatten().map(|entry| entry.file_name());
+    names.filter_map(|name| name.to_str()?.parse().ok()).find(holds_lock)
 }
