@@ -81,7 +81,7 @@ impl BlockStore {
     }
 
     /// Returns the number of blocks that verdicts have dropped or set aside since the start.
-    #[doc(hidden)]
+    #[cfg(any(test, feature = "test-support"))]
     pub fn distrusted_blocks(&self) -> usize {
         self.inner.history.lock().distrusted_blocks
     }
