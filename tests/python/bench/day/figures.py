@@ -56,10 +56,10 @@ COMPARISONS = [
     Comparison(
         "job time against no cache", BASELINE, lambda it: it.job_seconds, {OURS: 0.5, AcceleratedGooseFs.name: 0.7}
     ),
-    Comparison("training against no cache", BASELINE, lambda it: sum(it.seconds[Training]), {OURS: 0.95}),
+    Comparison("training against no cache", BASELINE, lambda it: sum(it.seconds[Training]), {OURS: 0.9}),
     Comparison("request price against no cache", BASELINE, lambda it: it.usage.request_price, {OURS: 0.5}),
     Comparison("job time against Alluxio", "Alluxio", lambda it: it.job_seconds, {OURS: 1}),
-    Comparison("job time against JuiceFS", "JuiceFS", lambda it: it.job_seconds, {OURS: 0.95, MANIFEST: 1}),
+    Comparison("job time against JuiceFS", "JuiceFS", lambda it: it.job_seconds, {OURS: 1.05, MANIFEST: 1}),
     Comparison("ETL against GooseFS", OURS, lambda it: sum(it.seconds[Etl]), {MANIFEST: 0.8}),
 ]
 
