@@ -10,6 +10,7 @@ use crate::read::fallback::Fallbacks;
 use crate::read::fallback_usage::FallbackUsage;
 use crate::read::grants::Grants;
 use crate::read::hints::Hints;
+use crate::read_ahead::ColumnarFiles;
 use crate::{ClientConfig, MasterTransport, Result, Security};
 use election::ZooKeeper;
 use std::sync::Arc;
@@ -34,6 +35,7 @@ pub(crate) struct Shared {
     pub hedges: Hedges,
     pub hints: Hints,
     pub dense_files: DenseFiles,
+    pub columnar_files: ColumnarFiles,
     pub proxied: ProxiedUsers,
 }
 
@@ -53,6 +55,7 @@ impl Shared {
                 hedges: Hedges::default(),
                 hints: Hints::default(),
                 dense_files: DenseFiles::default(),
+                columnar_files: ColumnarFiles::default(),
                 proxied: ProxiedUsers::default(),
             }
         })

@@ -14,6 +14,7 @@ mod stream;
 
 pub use chunks::ChunkReadAhead;
 pub use policy::{ChunkPolicy, RangePolicy, StreamPolicy};
+pub(crate) use stream::ColumnarFiles;
 pub use stream::{RangeReader, StreamReadAhead};
 
 use crate::units::to_usize;

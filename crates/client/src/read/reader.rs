@@ -4,6 +4,7 @@
 use super::copies::Copies;
 use super::selector::is_store_corruption;
 use super::{Generation, Integrity};
+use crate::read_ahead::ColumnarFiles;
 use crate::transport::FdLease;
 use crate::{Error, FileStatus, FileSystem, Result};
 use bytes::Bytes;
@@ -234,6 +235,10 @@ impl Reader {
     /// Returns whether this client's workers lacked some of the file when it was opened.
     pub(crate) fn is_cold(&self) -> bool {
         self.current().fs.seen_from_zone(self.status()).cached_percent < 100
+    }
+
+    pub(crate) fn columnar_files(&self) -> ColumnarFiles {
+        self.current().fs.shared.columnar_files.clone()
     }
 
     pub(super) fn current(&self) -> &Generation {

@@ -7,15 +7,30 @@ use crate::read::dense::DenseDetector;
 use crate::units::length_of;
 use crate::{Integrity, Reader, Result};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinSet;
+use types::{FileId, RecentMap};
 
 /// The run that starts a stream in a file that is read in parts. A stream for a shorter tensor or column would mostly
 /// read past its end.
 const LONG_RUN_BYTES: u64 = 16 << 20;
+const COLUMNAR_FILES_MIN: usize = 4096;
+
+/// The cold files that a client has begun to read at the end, where columnar formats keep their index.
+///
+/// A later handle may never read the index. An engine keeps it from planning, and so does the kernel's page cache.
+#[derive(Clone)]
+pub(crate) struct ColumnarFiles(Arc<Mutex<RecentMap<FileId, ()>>>);
+
+impl Default for ColumnarFiles {
+    fn default() -> ColumnarFiles {
+        ColumnarFiles(Arc::new(Mutex::new(RecentMap::new(COLUMNAR_FILES_MIN))))
+    }
+}
 
 /// Reads one range of a file in order.
 pub struct RangeReader {
@@ -58,9 +73,9 @@ pub struct StreamReadAhead {
     file_bytes: u64,
     budget: Arc<Semaphore>,
     run: Run,
-    is_cold: bool,
-    /// Whether the first request was for the end of the file, where columnar formats keep their index.
-    began_at_footer: Option<bool>,
+    file: FileId,
+    /// Present until the first request for a cold file.
+    columnar_files: Option<ColumnarFiles>,
     window: Option<Window>,
     dense: Option<DenseDetector>,
     copies: Copies,
@@ -85,8 +100,8 @@ impl StreamReadAhead {
             file_bytes,
             budget,
             run: Run::default(),
-            is_cold: reader.is_cold(),
-            began_at_footer: None,
+            file: reader.status().file,
+            columnar_files: reader.is_cold().then(|| reader.columnar_files()),
             window: None,
             dense,
             copies: reader.copies(),
@@ -131,10 +146,17 @@ impl StreamReadAhead {
         if let Some(dense) = &mut self.dense {
             dense.record(range);
         }
-        let began_at_footer = *self.began_at_footer.get_or_insert(range.start > 0 && range.end == self.file_bytes);
-        if began_at_footer && self.is_cold {
-            StreamPolicy { run_bytes: LONG_RUN_BYTES, first_run_bytes: LONG_RUN_BYTES, ..self.policy }
-        } else if self.dense.as_ref().is_some_and(DenseDetector::is_prefetching) {
+        if let Some(files) = self.columnar_files.take() {
+            let mut files = files.0.lock();
+            if range.start > 0 && range.end == self.file_bytes {
+                files.insert(self.file, ());
+                self.policy.first_run_bytes = LONG_RUN_BYTES;
+            }
+            if files.get(&self.file).is_some() {
+                self.policy.run_bytes = LONG_RUN_BYTES;
+            }
+        }
+        if self.dense.as_ref().is_some_and(DenseDetector::is_prefetching) {
             StreamPolicy { run_bytes: LONG_RUN_BYTES, ..self.policy }
         } else {
             self.policy
