@@ -4,11 +4,9 @@
 //! precedes all keys. A range excludes its start and includes its end, like a page of a listing.
 
 use super::price::Served;
-use std::collections::BTreeMap;
-use std::ops::Bound::{Excluded, Included, Unbounded};
 use types::{LogIndex, Monotonic};
 
-/// One listed range. Its start is its key in [`Ranges`].
+/// One listed range. [`Ranges`] holds its start.
 #[derive(Clone, Debug)]
 pub struct Listed {
     /// The inclusive end of the range, or `None` for the end of the directory.
@@ -26,9 +24,21 @@ impl Listed {
     }
 }
 
-/// Disjoint ranges, keyed by their start.
-#[derive(Default)]
-pub struct Ranges(BTreeMap<String, Listed>);
+/// Disjoint ranges, sorted by their start.
+///
+/// Most directories have one range, for which the node of a B-tree would take ten times the memory.
+pub struct Ranges(Vec<Range>);
+
+struct Range {
+    after: String,
+    listed: Listed,
+}
+
+impl Default for Ranges {
+    fn default() -> Ranges {
+        Ranges(Vec::with_capacity(1))
+    }
+}
 
 impl Ranges {
     pub fn len(&self) -> usize {
@@ -37,40 +47,40 @@ impl Ranges {
 
     /// Adds a range, replacing the parts of existing ranges that it overlaps.
     pub fn insert(&mut self, after: &str, listed: Listed) {
-        if listed.until.as_deref().is_some_and(|until| until <= after) {
+        let until = listed.until.as_deref();
+        if until.is_some_and(|until| until <= after) {
             return;
         }
-        if let Some(until) = &listed.until
-            && let Some((_, rest)) = self.following(until)
+        let rest = until.and_then(|until| {
+            let (start, overlapped) = self.following(until)?;
+            (start < until).then(|| Range { after: until.to_owned(), listed: overlapped.clone() })
+        });
+        let replaced = self.count_before(after)..until.map_or(self.len(), |until| self.count_before(until));
+        if let Some(previous) = self.0[..replaced.start].last_mut()
+            && previous.listed.until.as_deref().is_none_or(|until| until > after)
         {
-            self.0.insert(until.clone(), rest.clone());
+            previous.listed.until = Some(after.to_owned());
         }
-        let end = listed.until.clone().map_or(Unbounded, Excluded);
-        self.0.extract_if((Included(after.to_owned()), end), |_, _| true).for_each(drop);
-        if let Some((_, previous)) = self.0.range_mut::<str, _>((Unbounded, Excluded(after))).next_back()
-            && previous.until.as_deref().is_none_or(|until| until > after)
-        {
-            previous.until = Some(after.to_owned());
-        }
-        self.0.insert(after.to_owned(), listed);
+        self.0.splice(replaced, std::iter::once(Range { after: after.to_owned(), listed }).chain(rest));
     }
 
     /// Returns the range of the keys that directly follow `position`, with its start.
     pub fn following(&self, position: &str) -> Option<(&str, &Listed)> {
-        let (after, listed) = self.0.range::<str, _>((Unbounded, Included(position))).next_back()?;
+        let count = self.0.partition_point(|range| range.after.as_str() <= position);
+        let Range { after, listed } = self.0[..count].last()?;
         listed.until.as_deref().is_none_or(|until| until > position).then_some((after, listed))
     }
 
     /// Returns the range that includes `key`, with its start.
     pub fn containing(&self, key: &str) -> Option<(&str, &Listed)> {
-        let (after, listed) = self.0.range::<str, _>((Unbounded, Excluded(key))).next_back()?;
+        let Range { after, listed } = self.0[..self.count_before(key)].last()?;
         listed.until.as_deref().is_none_or(|until| until >= key).then_some((after, listed))
     }
 
     /// Returns the position at which the usable ranges first leave a gap, or `None` if they cover the directory.
     pub fn first_gap(&self, is_usable: impl Fn(&Listed) -> bool) -> Option<&str> {
         let mut position = "";
-        for (after, listed) in &self.0 {
+        for Range { after, listed } in &self.0 {
             if after != position || !is_usable(listed) {
                 break;
             }
@@ -80,7 +90,12 @@ impl Ranges {
     }
 
     pub fn reaches_end(&self) -> bool {
-        self.0.last_key_value().is_some_and(|(_, listed)| listed.until.is_none())
+        self.0.last().is_some_and(|range| range.listed.until.is_none())
+    }
+
+    /// Returns the number of ranges that start before `position`.
+    fn count_before(&self, position: &str) -> usize {
+        self.0.partition_point(|range| range.after.as_str() < position)
     }
 }
 
