@@ -113,9 +113,9 @@ impl Controller {
         self.stream_width().saturating_sub(Flow::INITIAL_STREAM_WIDTH)
     }
 
-    /// Returns whether an additional request would only delay the others, or be refused.
-    pub fn is_saturated(&self) -> bool {
-        self.is_queueing || self.now < self.cautious_until
+    /// Returns whether an additional request would only delay the others.
+    pub fn is_queueing(&self) -> bool {
+        self.is_queueing
     }
 
     pub fn update(&mut self, sample: &Sample) {
@@ -215,15 +215,8 @@ impl Controller {
     }
 
     fn undo(&mut self, trial: &Trial) {
-        if self.width < trial.previous_width {
-            self.narrowing.begin(self.now);
-        } else {
-            // Trying again costs nothing on a link that has no queue.
-            if !trial.before.is_queueing() {
-                self.widening = Pause::NONE;
-            }
-            self.widening.begin(self.now);
-        }
+        let pause = if self.width < trial.previous_width { &mut self.narrowing } else { &mut self.widening };
+        pause.begin(self.now);
         self.width = trial.previous_width;
         self.paused_rate = trial.before.rate();
         self.is_settling = true;

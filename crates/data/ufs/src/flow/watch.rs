@@ -140,7 +140,7 @@ impl Watch {
             let silence = now - self.last_heard();
             let is_repeated = {
                 let state = &mut *flow.state.lock();
-                !state.controller.is_saturated() && state.stragglers.try_repeat(self.0.started, silence, floor, now)
+                !state.controller.is_queueing() && state.stragglers.try_repeat(self.0.started, silence, floor, now)
             };
             if is_repeated {
                 return;
