@@ -89,10 +89,14 @@ impl FileSystem {
         Ok(())
     }
 
+    async fn expedite_persist(&self, path: &GfsPath) -> Result<Done, Error> {
+        let op = SchedulePersist { path: path.clone(), after_ms: 0 };
+        self.submit(&Principal::system(), None, Op::SchedulePersist(op)).await
+    }
+
     async fn persist_now(&self, path: GfsPath) -> Result<(), Error> {
-        let system = Principal::system();
-        self.submit(&system, None, Op::SchedulePersist(SchedulePersist { path: path.clone(), after_ms: 0 })).await?;
-        let container = self.status(&system, &path, Freshness::Never).await?.spot.inode.container;
+        self.expedite_persist(&path).await?;
+        let container = self.status(&Principal::system(), &path, Freshness::Never).await?.spot.inode.container;
         self.wait_for_persist(&path, container, FatalFailures::All, 0).await
     }
 
@@ -217,7 +221,7 @@ impl FileSystem {
         Ok(false)
     }
 
-    /// Waits for one persist. Returns immediately unless it is due within `due_within_ms`.
+    /// Starts one persist, and waits for it. Returns immediately unless it is due within `due_within_ms`.
     async fn wait_for_persist(
         &self,
         path: &GfsPath,
@@ -227,8 +231,10 @@ impl FileSystem {
     ) -> Result<(), Error> {
         let shared = self.shared();
         let deadline = shared.clock.monotonic() + shared.config.intent_wait;
+        let mut may_expedite = true;
         while let Some(persist) = self.handle.read(|read| meta::persist(read, container)).await? {
-            let is_delayed = shared.counters().is_some_and(|counters| persist.due.0 > counters.age.0 + due_within_ms);
+            let due_in_ms = shared.counters().map_or(0, |counters| persist.due.0.saturating_sub(counters.age.0));
+            let is_delayed = due_in_ms > due_within_ms;
             let is_failing = persist.failures > 0;
             let must_persist = match fatal {
                 FatalFailures::None => false,
@@ -242,6 +248,10 @@ impl FileSystem {
                 let kind = if persist.is_parked() { ErrorKind::Precondition } else { ErrorKind::Unavailable };
                 let message = format!("nothing was renamed, because {path} cannot be uploaded: {}", persist.last_error);
                 return Err(Error::UnderStore { kind, reason: Reason::Other, message });
+            }
+            if due_in_ms > 0 && !is_failing && std::mem::take(&mut may_expedite) {
+                // If this fails, the upload still starts when it is due.
+                let _ = self.expedite_persist(path).await;
             }
             self.handle.pause(POLL_INTERVAL).await?;
         }
