@@ -89,7 +89,7 @@ def test_systems_alternate_and_the_days_of_one_round_are_compared(
     training = figures["training against no cache"]
     assert training.measured == "0.50× (0.25× to 1.50×)" and training.holds
     against_peer = figures["job time against JuiceFS"]
-    assert against_peer.measured == "1.00×" and not against_peer.holds
+    assert against_peer.measured == "1.00×" and against_peer.holds
     assert figures["GooseFS-accelerated: job time against no cache"].measured == "0.75× (0.38× to 1.50×)"
     assert figures["GooseFS-manifest: job time against JuiceFS"].holds
     etl = figures["GooseFS-manifest: ETL against GooseFS"]
