@@ -108,8 +108,9 @@ def test_a_copy_of_the_previous_release_is_put_back(home, old_binary, is_upgrade
 @pytest.mark.parametrize("binary", ["fifth_binary", "old_binary"])
 @pytest.mark.full
 def test_released_state_keeps_its_cache_and_gains_the_protection(home, request, binary):
-    with release(home.account, request.getfixturevalue(binary)):
-        home.cache("kept")
+    # In 0.5.0, `fs load` takes a path on a mount, but `fs ls` does not.
+    with release(home.account, request.getfixturevalue(binary)), home.mounted() as mount:
+        home.account.cli("fs", "load", mount / "kept")
     with home.mounted() as mount:
         assert not home.fetches(mount, "kept")
     # At a lower feature level, nothing would tell the two histories apart after this order of mounts.
