@@ -262,8 +262,8 @@ def test_a_parquet_scan_fetches_only_around_its_column(how, column, start_cluste
     scanned = json.loads(mount.sh('"$@"', sys.executable, "-c", SCAN_COLUMN, how))
     chunks = [column[group * COLUMN_CHUNK : (group + 1) * COLUMN_CHUNK] for group in (2, 0, 4, 1, 3)]
     assert scanned == [zlib.crc32(chunk) for chunk in chunks]
-    # The column has 25 of 250 MiB. Sequential prefetch adds up to 16 MiB after each chunk, depending on timing.
-    assert fetched_bytes(cluster, mount) <= ROW_GROUPS * (COLUMN_CHUNK + 16 * MIB)
+    # The column has 25 of 250 MiB. The manual allows each chunk its length again, and 5 MiB more.
+    assert fetched_bytes(cluster, mount) <= ROW_GROUPS * (2 * COLUMN_CHUNK + 5 * MIB)
 
 
 @pytest.mark.parametrize(
