@@ -7,6 +7,7 @@ import functools
 import json
 import math
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -183,6 +184,11 @@ class Run:
     def bucket(self) -> Bucket:
         """Direct access to the bucket. It is in memory, because a remote store does not use the worker's disk."""
         return Bucket(self.cleanup.enter_context(Server("minio", self._temporary_directory(Path("/dev/shm")))))
+
+    def free_deleted_objects(self) -> None:
+        """MinIO keeps deleted objects for five minutes, in which a row can fill the host's memory."""
+        for deleted in self.bucket.server.directory.glob("data/.minio.sys/tmp/.trash/*"):
+            shutil.rmtree(deleted, ignore_errors=True)
 
     @functools.cached_property
     def remote(self) -> RemoteStore:

@@ -1,4 +1,4 @@
-"""The harness reports a failed row and its servers."""
+"""The harness reports a failed row and its servers, and frees the memory of its store."""
 
 import contextlib
 import json
@@ -56,3 +56,17 @@ def test_a_failed_row_keeps_its_figures_and_fails_the_run_at_the_end(tmp_path: P
         Figure("first", "OSError: no mount", has_failed=True),
         Figure("second", "1 s"),
     ]
+
+
+@pytest.mark.skipif(not os.environ.get("GOOSEFS_TEST_MINIO"), reason="MinIO is not installed")
+def test_deleted_objects_give_their_memory_back() -> None:
+    megabyte = 1 << 20
+    with contextlib.ExitStack() as cleanup:
+        run = Run(cleanup)
+        kept = os.urandom(megabyte)
+        run.bucket.put_many({"kept": kept, "deleted": os.urandom(8 * megabyte)})
+        run.bucket.delete("deleted")
+        run.free_deleted_objects()
+        parts = run.bucket.server.directory.rglob("part.*")
+        assert sum(part.stat().st_size for part in parts) < 2 * megabyte
+        assert run.bucket.get("kept") == kept

@@ -86,6 +86,7 @@ class Client:
     def measure(self, work: Callable[[], float], calls: int = 1, clients: list[int] | None = None) -> Sample:
         """Runs `work`, which returns its own seconds. `clients` are its processes, if it does not use the driver."""
         clients = clients or [self.driver.pid]
+        self.system.run.free_deleted_objects()
         for pid in self.servers:
             Path(f"/proc/{pid}/clear_refs").write_text("5")  # Resets the peak resident size.
         remote = self.system.run.remote
