@@ -25,7 +25,8 @@ STORED_FILES = 125
 CONNECTIONS = 2500
 
 LOWERED_BOUNDS = {
-    "goosefs.master.journal.checkpoint.period.entries": 20_000,
+    # The master keeps the journal's entries since its last checkpoint, and a listing makes few but large ones.
+    "goosefs.master.journal.checkpoint.period.entries": 200,
     "goosefs.master.metastore.cache.bytes": "1MB",
     "goosefs.master.operation.id.retention": "10s",
     "goosefs.master.process.memory.budget": "8MB",
