@@ -32,8 +32,8 @@ EPOCH_FILES = 800
 
 
 def misses(client: Client) -> Sampler:
-    """Reads the files of a listed directory one after the other."""
-    files = {str(number): content(number, MISS_BYTES) for number in range(MISSES)}
+    """Reads the files of a listed directory one after the other, backwards, so that none is prefetched."""
+    files = {f"{number:02}": content(number, MISS_BYTES) for number in reversed(range(MISSES))}
     s3 = None if client.mount else endpoint_of(client).client()
 
     def read(key: str) -> bytes:
