@@ -73,4 +73,5 @@ def locked(path: Path) -> Iterator[None]:
 
 def _pip(python: Path, *arguments: str | Path) -> None:
     flags = ["--quiet", "--disable-pip-version-check", "--no-input", "--no-compile"]
-    subprocess.run([python, "-m", "pip", "install", *flags, *arguments], check=True)
+    # Without -I, pip would leave out the dependencies that it finds on the caller's PYTHONPATH.
+    subprocess.run([python, "-I", "-m", "pip", "install", *flags, *arguments], check=True)
