@@ -282,7 +282,10 @@ def test_the_advice_for_a_namespace_whose_name_looks_like_an_option_runs_as_prin
     assert "-lake" not in cluster.cli("ns", "ls")
 
 
-def test_a_directory_that_a_restriction_excludes(cluster, fs, bucket, proxy, tmp_path):
+def test_a_directory_that_a_restriction_excludes(start_cluster, bucket, proxy, tmp_path):
+    # For this long, the worker remembers that it may not cache a file.
+    cluster = start_cluster({"goosefs.master.right.lifetime": "2s"})
+    fs = cluster.client()
     listed = tmp_path / "paths"
     listed.write_text("/data/hot\n")
     cluster.cli("ns", "cacheRestrict", "-apply", listed)
