@@ -289,7 +289,7 @@ python_environment() (
   if [ ! -f "$venv/complete" ]; then
     say "installing Python packages into $venv"
     python3 -m venv --clear "$venv" >&2 || exit
-    "$venv/bin/python" -m pip install --quiet --disable-pip-version-check --no-input --no-compile "$@" </dev/null >&2 ||
+    "$venv/bin/python" -I -m pip install --quiet --disable-pip-version-check --no-input --no-compile "$@" </dev/null >&2 ||
       die "pip install $* failed; see the error above"
     touch "$venv/complete"
   fi
