@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from bench.driver import MIB
 from bench.harness import Figure, Run, each_row, report
 from stores.cluster import Cluster
 
@@ -60,13 +61,12 @@ def test_a_failed_row_keeps_its_figures_and_fails_the_run_at_the_end(tmp_path: P
 
 @pytest.mark.skipif(not os.environ.get("GOOSEFS_TEST_MINIO"), reason="MinIO is not installed")
 def test_deleted_objects_give_their_memory_back() -> None:
-    megabyte = 1 << 20
     with contextlib.ExitStack() as cleanup:
         run = Run(cleanup)
-        kept = os.urandom(megabyte)
-        run.bucket.put_many({"kept": kept, "deleted": os.urandom(8 * megabyte)})
+        kept = os.urandom(MIB)
+        run.bucket.put_many({"kept": kept, "deleted": os.urandom(8 * MIB)})
         run.bucket.delete("deleted")
         run.free_deleted_objects()
         parts = run.bucket.server.directory.rglob("part.*")
-        assert sum(part.stat().st_size for part in parts) < 2 * megabyte
+        assert sum(part.stat().st_size for part in parts) < 2 * MIB
         assert run.bucket.get("kept") == kept
