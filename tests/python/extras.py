@@ -19,7 +19,7 @@ def install(name: str) -> None:
 
     def add(directory: Path) -> None:
         with locked(directory.with_name("pip")):
-            _pip(Path(sys.executable), "-r", HERE / "requirements.txt", "-r", pins)
+            pip_install(Path(sys.executable), "-r", HERE / "requirements.txt", "-r", pins)
 
     once(pins, add)
     importlib.invalidate_caches()
@@ -31,7 +31,7 @@ def environment(name: str) -> Path:
 
     def create(directory: Path) -> None:
         venv.create(directory, clear=True, symlinks=True, with_pip=True)
-        _pip(directory / "bin/python", "-r", pins)
+        pip_install(directory / "bin/python", "-r", pins)
 
     return once(pins, create) / "bin"
 
@@ -41,7 +41,7 @@ def directory_of(name: str) -> Path:
     pins = HERE / "requirements" / f"{name}.txt"
 
     def create(directory: Path) -> None:
-        _pip(Path(sys.executable), "--no-deps", "--upgrade", "--target", directory, "-r", pins)
+        pip_install(Path(sys.executable), "--no-deps", "--upgrade", "--target", directory, "-r", pins)
 
     return once(pins, create)
 
@@ -71,7 +71,7 @@ def locked(path: Path) -> Iterator[None]:
         yield
 
 
-def _pip(python: Path, *arguments: str | Path) -> None:
+def pip_install(python: Path, *arguments: str | Path) -> None:
     flags = ["--quiet", "--disable-pip-version-check", "--no-input", "--no-compile"]
     # Without -I, pip would leave out the dependencies that it finds on the caller's PYTHONPATH.
     subprocess.run([python, "-I", "-m", "pip", "install", *flags, *arguments], check=True)

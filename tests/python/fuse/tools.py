@@ -52,7 +52,6 @@ def training(pins=HERE / "training.txt"):
 
     def create(directory):
         subprocess.run([base, "-m", "venv", "--system-site-packages", "--without-pip", directory], check=True)
-        flags = ["--quiet", "--disable-pip-version-check", "--no-input", "--no-cache-dir"]
-        subprocess.run([directory / "bin/python", "-m", "pip", "install", *flags, "-r", pins], check=True)
+        extras.pip_install(directory / "bin/python", "-r", pins)
 
     return extras.once(pins, create) / "bin/python"
