@@ -15,7 +15,8 @@ from fuse.conftest import LONG_TIMEOUTS, fails, master_calls
 from fuse.test_warm_opens import OLD, lookups, mount_warm, user  # noqa: F401
 from stores.s3 import clean_environment
 
-OPENS = 20
+# A mount that has collected 32 opens reports them to the master on a timer. Every test stays below that number.
+OPENS = 12
 # Three pages.
 NAMES = [f"{number:04}" for number in range(1200)]
 # A first listing takes several hundred bytes for each entry.
