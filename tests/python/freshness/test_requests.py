@@ -164,6 +164,20 @@ def test_a_cold_tree_costs_about_one_listing_per_thousand_keys(cluster, proxy, g
     assert len(proxy.requests()) <= 14, requests(proxy)
 
 
+def test_a_walk_does_not_look_up_the_deleted_files_of_other_directories(cluster, bucket, proxy):
+    deleted = [f"walk/c/{number}" for number in range(50)]
+    for key in ["walk/a/f", "walk/b/f", *deleted]:
+        bucket.put(key, b"x")
+    fs = cluster.client()
+    assert len(fs.list_status("/data/walk/c")) == len(deleted)
+    bucket.client.delete_objects(Bucket=bucket.name, Delete={"Objects": [{"Key": key} for key in deleted]})
+    proxy.clear()
+    # The third directory of a walk gets a recursive page, which includes the deleted directory.
+    for name in ["b", "a"]:
+        assert [status.name for status in fs.list_status(f"/data/walk/{name}")] == ["f"]
+    assert not [request for request in proxy.requests("HeadObject") if request.key in deleted]
+
+
 def test_pages_and_narrow_prefixes_of_ten_million_keys_load_only_their_range(cluster, proxy, s3, start_mount):
     serve(proxy, Computed(10_000_000, lambda number: f"huge/part-{number:08}.bin"))
 

@@ -173,15 +173,7 @@ impl Comparison {
     /// Returns the next observations that contradict the namespace. Apply them before the next call: only an empty
     /// directory is reported as absent.
     pub async fn contradictions(&mut self) -> Result<Option<Vec<Observation>>, Error> {
-        let mut visits = 0_usize;
-        while (self.certain.len() + self.unconfirmed.len()).max(self.directories.len()) < OBSERVATIONS_PER_ENTRY
-            && self.visit().await?
-        {
-            visits += 1;
-            if visits.is_multiple_of(ENTRIES_PER_STEP) {
-                yield_now().await;
-            }
-        }
+        self.gather().await?;
         if !self.certain.is_empty() || !self.unconfirmed.is_empty() {
             let mut observations = std::mem::take(&mut self.certain);
             observations.extend(self.reconciler.confirm(&std::mem::take(&mut self.unconfirmed)).await?);
@@ -194,6 +186,28 @@ impl Comparison {
         let files: BTreeMap<GfsPath, &UfsEntry> = conflicts.filter(|(_, found)| !found.directory).collect();
         let deepest = deepest.into_iter().map(|path| (path.clone(), files.get(&path).copied().cloned())).collect();
         self.reconciler.observe_if_empty(deepest).await.map(Some)
+    }
+
+    /// Returns whether one batch holds all contradictions, and needs no more lookups than are sent at once.
+    pub(super) async fn has_few_contradictions(&mut self) -> Result<bool, Error> {
+        self.gather().await?;
+        Ok(!self.is_batch_full() && self.unconfirmed.len() + self.directories.len() <= self.reconciler.concurrency)
+    }
+
+    /// Compares known entries until the batch of contradictions is full, or no entry is left.
+    async fn gather(&mut self) -> Result<(), Error> {
+        let mut visits = 0_usize;
+        while !self.is_batch_full() && self.visit().await? {
+            visits += 1;
+            if visits.is_multiple_of(ENTRIES_PER_STEP) {
+                yield_now().await;
+            }
+        }
+        Ok(())
+    }
+
+    fn is_batch_full(&self) -> bool {
+        (self.certain.len() + self.unconfirmed.len()).max(self.directories.len()) >= OBSERVATIONS_PER_ENTRY
     }
 
     /// Returns the listed names that the namespace lacks, as indexes of [`Comparison::ranges`] and their entries. Call

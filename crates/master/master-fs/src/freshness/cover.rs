@@ -164,10 +164,23 @@ impl FileSystem {
         after: &str,
         limit: usize,
     ) -> Result<Comparison, Error> {
+        self.apply_page(self.list_page(reconciler, scope, after, limit).await?).await
+    }
+
+    pub(super) async fn list_page(
+        &self,
+        reconciler: &Reconciler,
+        scope: &Scope,
+        after: &str,
+        limit: usize,
+    ) -> Result<Comparison, Error> {
         self.shared().metrics.listed_pages.fetch_add(1, Ordering::Relaxed);
-        let mut page = self.with_request_timeout(Comparison::list(reconciler, scope, after, limit)).await??;
+        self.with_request_timeout(Comparison::list(reconciler, scope, after, limit)).await?
+    }
+
+    pub(super) async fn apply_page(&self, mut page: Comparison) -> Result<Comparison, Error> {
         page.load(None).await?;
-        self.checks.renewals.record_success(reconciler.mount.id);
+        self.checks.renewals.record_success(page.reconciler.mount.id);
         Ok(page)
     }
 

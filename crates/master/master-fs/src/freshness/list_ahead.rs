@@ -7,7 +7,7 @@
 //! The client may take any time over the directories of a page. Its walk continues when it lists one beyond the page.
 
 use super::bound::Bound;
-use super::compare::{Comparison, PAGE_KEYS};
+use super::compare::{Comparison, PAGE_KEYS, Scope};
 use super::cover::{recursive_scope, store_position};
 use super::reconcile::Reconciler;
 use super::request_locks::RequestKey;
@@ -99,13 +99,28 @@ impl FileSystem {
             return Ok(());
         }
         let after = store_position(directory, "", true);
-        match self.load_page(reconciler, &recursive_scope(reconciler, &path), &after, PAGE_KEYS).await {
-            Ok(page) if is_useful(&page) => self.checks.walks.lock().record_page(root, page.next),
+        match self.load_ahead(reconciler, &recursive_scope(reconciler, &path), &after).await {
+            Ok(Some(page)) if is_useful(&page) => self.checks.walks.lock().record_page(root, page.next),
             Err(error) if !error.is_final() => return Err(error),
             // A final error may mean that the credential allows only the directory's own prefix.
             Ok(_) | Err(_) => self.checks.walks.lock().back_off(root),
         }
         Ok(())
+    }
+
+    /// Loads a recursive page, unless it contradicts much of the namespace. The caller would then wait for the lookups
+    /// and changes of directories that it has not asked for.
+    async fn load_ahead(
+        &self,
+        reconciler: &Reconciler,
+        scope: &Scope,
+        after: &str,
+    ) -> Result<Option<Comparison>, Error> {
+        let mut page = self.list_page(reconciler, scope, after, PAGE_KEYS).await?;
+        if !page.has_few_contradictions().await? {
+            return Ok(None);
+        }
+        self.apply_page(page).await.map(Some)
     }
 
     /// Returns the highest ancestor that is connected to `directory` by recently listed directories, or else the
