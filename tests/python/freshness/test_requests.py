@@ -164,15 +164,18 @@ def test_a_cold_tree_costs_about_one_listing_per_thousand_keys(cluster, proxy, g
     assert len(proxy.requests()) <= 14, requests(proxy)
 
 
-def test_a_walk_does_not_look_up_the_deleted_files_of_other_directories(cluster, bucket, proxy):
+@pytest.mark.parametrize("is_parent_listed", [False, True])
+def test_a_walk_does_not_look_up_the_deleted_files_of_other_directories(cluster, bucket, proxy, is_parent_listed):
     deleted = [f"walk/c/{number}" for number in range(50)]
     for key in ["walk/a/f", "walk/b/f", *deleted]:
         bucket.put(key, b"x")
     fs = cluster.client()
+    if is_parent_listed:
+        fs.list_status("/data/walk")
     assert len(fs.list_status("/data/walk/c")) == len(deleted)
     bucket.client.delete_objects(Bucket=bucket.name, Delete={"Objects": [{"Key": key} for key in deleted]})
     proxy.clear()
-    # The third directory of a walk gets a recursive page, which includes the deleted directory.
+    # A second unknown name gets a page of the parent, and the third directory of a walk gets a recursive page.
     for name in ["b", "a"]:
         assert [status.name for status in fs.list_status(f"/data/walk/{name}")] == ["f"]
     assert not [request for request in proxy.requests("HeadObject") if request.key in deleted]

@@ -297,7 +297,12 @@ impl<'a> Cursor<'a> {
         let is_for_this_call = open.bound.since == Some(self.demand.began);
         let limit = if is_for_this_call { self.needed_keys() } else { PAGE_KEYS };
         let limit = if self.order == Order::Names { PAGE_KEYS } else { limit };
-        let plan = ListPlan { bound: open.bound, limit, tree: self.tree.as_ref(), may_list_ahead: !is_for_this_call };
+        let plan = ListPlan {
+            limit,
+            tree: self.tree.as_ref(),
+            may_list_ahead: !is_for_this_call,
+            ..ListPlan::plain(open.bound)
+        };
         let started = self.fs.shared().clock.monotonic();
         let covered = self.fs.cover(&directory, &from, plan).await?;
         if covered.is_new {

@@ -24,12 +24,14 @@ pub struct ListPlan<'a> {
     pub tree: Option<&'a GfsPath>,
     /// The caller is listing, so its next calls may be for the neighbouring directories.
     pub may_list_ahead: bool,
+    /// The caller can do without the listing. See [`FileSystem::load_optional_page`].
+    pub is_optional: bool,
 }
 
 impl ListPlan<'_> {
     /// Lists full pages of one directory.
     pub fn plain(bound: Bound) -> ListPlan<'static> {
-        ListPlan { bound, limit: PAGE_KEYS, tree: None, may_list_ahead: false }
+        ListPlan { bound, limit: PAGE_KEYS, tree: None, may_list_ahead: false, is_optional: false }
     }
 }
 
@@ -124,7 +126,12 @@ impl FileSystem {
             if let Some(covered) = self.covered(&directory, position, plan.bound) {
                 return Ok(covered);
             }
-            let page = match self.load_page(&reconciler, &scope, &after, plan.limit).await {
+            let loaded = if plan.is_optional {
+                self.load_optional_page(&reconciler, &scope, &after, plan.limit).await
+            } else {
+                self.load_page(&reconciler, &scope, &after, plan.limit).await
+            };
+            let page = match loaded {
                 Err(Error::Rejected(Reject::Stale(_))) => None,
                 loaded => Some(loaded?),
             };
@@ -167,7 +174,23 @@ impl FileSystem {
         self.apply_page(self.list_page(reconciler, scope, after, limit).await?).await
     }
 
-    pub(super) async fn list_page(
+    /// Like [`FileSystem::load_page`], but fails with `Busy` if the page contradicts much of the namespace. The caller
+    /// would otherwise wait for the lookups and changes of entries that it has not asked for.
+    pub(super) async fn load_optional_page(
+        &self,
+        reconciler: &Reconciler,
+        scope: &Scope,
+        after: &str,
+        limit: usize,
+    ) -> Result<Comparison, Error> {
+        let mut page = self.list_page(reconciler, scope, after, limit).await?;
+        if !page.has_few_contradictions().await? {
+            return Err(Reject::Busy(format!("Busy: much of {} has changed in its store", scope.path)).into());
+        }
+        self.apply_page(page).await
+    }
+
+    async fn list_page(
         &self,
         reconciler: &Reconciler,
         scope: &Scope,
@@ -178,7 +201,7 @@ impl FileSystem {
         self.with_request_timeout(Comparison::list(reconciler, scope, after, limit)).await?
     }
 
-    pub(super) async fn apply_page(&self, mut page: Comparison) -> Result<Comparison, Error> {
+    async fn apply_page(&self, mut page: Comparison) -> Result<Comparison, Error> {
         page.load(None).await?;
         self.checks.renewals.record_success(page.reconciler.mount.id);
         Ok(page)

@@ -7,8 +7,9 @@
 //! The client may take any time over the directories of a page. Its walk continues when it lists one beyond the page.
 
 use super::bound::Bound;
-use super::compare::{Comparison, PAGE_KEYS, Scope};
+use super::compare::{Comparison, PAGE_KEYS};
 use super::cover::{recursive_scope, store_position};
+use super::recheck::ignore_refusal;
 use super::reconcile::Reconciler;
 use super::request_locks::RequestKey;
 use crate::FileSystem;
@@ -99,28 +100,13 @@ impl FileSystem {
             return Ok(());
         }
         let after = store_position(directory, "", true);
-        match self.load_ahead(reconciler, &recursive_scope(reconciler, &path), &after).await {
-            Ok(Some(page)) if is_useful(&page) => self.checks.walks.lock().record_page(root, page.next),
-            Err(error) if !error.is_final() => return Err(error),
-            // A final error may mean that the credential allows only the directory's own prefix.
-            Ok(_) | Err(_) => self.checks.walks.lock().back_off(root),
+        let scope = recursive_scope(reconciler, &path);
+        // A refusal may mean that the credential allows only the directory's own prefix.
+        match ignore_refusal(self.load_optional_page(reconciler, &scope, &after, PAGE_KEYS).await)? {
+            Some(page) if is_useful(&page) => self.checks.walks.lock().record_page(root, page.next),
+            Some(_) | None => self.checks.walks.lock().back_off(root),
         }
         Ok(())
-    }
-
-    /// Loads a recursive page, unless it contradicts much of the namespace. The caller would then wait for the lookups
-    /// and changes of directories that it has not asked for.
-    async fn load_ahead(
-        &self,
-        reconciler: &Reconciler,
-        scope: &Scope,
-        after: &str,
-    ) -> Result<Option<Comparison>, Error> {
-        let mut page = self.list_page(reconciler, scope, after, PAGE_KEYS).await?;
-        if !page.has_few_contradictions().await? {
-            return Ok(None);
-        }
-        self.apply_page(page).await.map(Some)
     }
 
     /// Returns the highest ancestor that is connected to `directory` by recently listed directories, or else the

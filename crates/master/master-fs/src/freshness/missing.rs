@@ -206,7 +206,8 @@ impl FileSystem {
         {
             return Ok(false);
         }
-        let covered = ignore_refusal(self.cover(directory, &gap, ListPlan::plain(Bound::ANY_AGE)).await)?;
+        let plan = ListPlan { is_optional: true, ..ListPlan::plain(Bound::ANY_AGE) };
+        let covered = ignore_refusal(self.cover(directory, &gap, plan).await)?;
         if covered.as_ref().is_none_or(|covered| covered.is_new && covered.until.is_some()) {
             let was_useful = self.is_known(path).await?;
             self.checks.neighbours.lock().record_page(inode.id, was_useful);
