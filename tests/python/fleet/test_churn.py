@@ -97,6 +97,28 @@ def replace_workers(fleet):
         restart_masters(fleet)
 
 
+def test_an_official_rename_survives_three_restarts_of_the_leader(start_fleet, bucket, proxy):
+    fleet = start_fleet(1)
+    client = fleet.client()
+    client.write_file("/data/old", b"x", write_type=WriteType.CacheThrough)
+    first = fleet.leader()
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        with proxy.hold("CopyObject") as held:
+            renamed = pool.submit(client.rename, "/data/old", "/data/new")
+            held.wait()
+            stopped = pool.submit(fleet.stop_master, first)
+            eventually(lambda: fleet.leader() != first, SECONDS, "another leader")
+        stopped.result()
+        fleet.start_master(first)
+        # These leaders are stopped before the delay with which they resume the rename has passed.
+        for _ in range(2):
+            leader = fleet.leader()
+            fleet.stop_master(leader)
+            fleet.start_master(leader)
+        renamed.result()
+    assert bucket.contents() == {"new": b"x"}
+
+
 @pytest.mark.full
 def test_no_call_on_persisted_data_fails_during_churn(start_fleet, bucket, s3_server):
     if reason := why_unavailable():

@@ -292,6 +292,7 @@ impl Master {
     /// Shuts down cleanly: transfers leadership, gives running calls up to `drain` to finish, and flushes the metastore
     /// so that the next start replays nothing.
     pub async fn stop(mut self, drain: Duration) -> Result<(), Error> {
+        self.wait_for_intents().await;
         self.background.shutdown().await;
         self.services.jobs.dispatcher.close();
         self.services.savings.save_before_stepping_down().await;

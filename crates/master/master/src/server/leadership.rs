@@ -13,12 +13,29 @@ const LEADERSHIP_TIMEOUT: Duration = Duration::from_secs(30);
 const PROGRESS_LOG_INTERVAL: Duration = Duration::from_secs(5);
 /// Timeout for the leadership transfer at a clean shutdown. Afterwards the master stops as the leader.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
-/// Interval between checks whether the transfer has finished.
+/// How long a stopping leader waits for its intents. It exceeds the time after which a new leader resumes them.
+const INTENTS_TIMEOUT: Duration = Duration::from_secs(4);
+/// Interval between checks whether the intents or the transfer have finished.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// Delay after which an unsuccessful transfer is attempted again.
 const TRANSFER_RETRY_DELAY: Duration = Duration::from_millis(700);
 
 impl Master {
+    /// Lets the leader of a group finish its renames and deletes in the stores, for a limited time.
+    ///
+    /// A successor would resume them only after a delay. If it were stopped during that delay too, one call would meet
+    /// several transfers, and official clients retry only twice.
+    pub(super) async fn wait_for_intents(&self) {
+        let shared = &self.handle.shared;
+        let deadline = shared.clock.monotonic() + INTENTS_TIMEOUT;
+        while shared.group().successor.is_some()
+            && shared.clock.monotonic() < deadline
+            && self.handle.read(|read| shared.intents(read)).await.is_ok_and(|intents| !intents.is_empty())
+        {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
     /// Transfers leadership to the best successor, if this master leads a group. Requests in progress continue at the
     /// new leader. Returns whether another master has taken over.
     pub(super) async fn transfer_leadership(&self) -> bool {
