@@ -24,7 +24,7 @@ pub struct ListPlan<'a> {
     pub tree: Option<&'a GfsPath>,
     /// The caller is listing, so its next calls may be for the neighbouring directories.
     pub may_list_ahead: bool,
-    /// The caller can do without the listing. See [`FileSystem::load_optional_page`].
+    /// The caller can do without the listing. See [`FileSystem::load_page`].
     pub is_optional: bool,
 }
 
@@ -126,12 +126,7 @@ impl FileSystem {
             if let Some(covered) = self.covered(&directory, position, plan.bound) {
                 return Ok(covered);
             }
-            let loaded = if plan.is_optional {
-                self.load_optional_page(&reconciler, &scope, &after, plan.limit).await
-            } else {
-                self.load_page(&reconciler, &scope, &after, plan.limit).await
-            };
-            let page = match loaded {
+            let page = match self.load_page(&reconciler, &scope, &after, plan).await {
                 Err(Error::Rejected(Reject::Stale(_))) => None,
                 loaded => Some(loaded?),
             };
@@ -164,44 +159,21 @@ impl FileSystem {
     }
 
     /// Lists one page, and makes the namespace agree with it.
+    ///
+    /// An optional page fails with `Busy` if it contradicts much of the namespace. The caller would otherwise wait for
+    /// the lookups and changes of entries that it has not asked for.
     pub(super) async fn load_page(
         &self,
         reconciler: &Reconciler,
         scope: &Scope,
         after: &str,
-        limit: usize,
-    ) -> Result<Comparison, Error> {
-        self.apply_page(self.list_page(reconciler, scope, after, limit).await?).await
-    }
-
-    /// Like [`FileSystem::load_page`], but fails with `Busy` if the page contradicts much of the namespace. The caller
-    /// would otherwise wait for the lookups and changes of entries that it has not asked for.
-    pub(super) async fn load_optional_page(
-        &self,
-        reconciler: &Reconciler,
-        scope: &Scope,
-        after: &str,
-        limit: usize,
-    ) -> Result<Comparison, Error> {
-        let mut page = self.list_page(reconciler, scope, after, limit).await?;
-        if !page.has_few_contradictions().await? {
-            return Err(Reject::Busy(format!("Busy: much of {} has changed in its store", scope.path)).into());
-        }
-        self.apply_page(page).await
-    }
-
-    async fn list_page(
-        &self,
-        reconciler: &Reconciler,
-        scope: &Scope,
-        after: &str,
-        limit: usize,
+        plan: ListPlan<'_>,
     ) -> Result<Comparison, Error> {
         self.shared().metrics.listed_pages.fetch_add(1, Ordering::Relaxed);
-        self.with_request_timeout(Comparison::list(reconciler, scope, after, limit)).await?
-    }
-
-    async fn apply_page(&self, mut page: Comparison) -> Result<Comparison, Error> {
+        let mut page = self.with_request_timeout(Comparison::list(reconciler, scope, after, plan.limit)).await??;
+        if plan.is_optional && !page.has_few_contradictions().await? {
+            return Err(Reject::Busy(format!("Busy: much of {} has changed in its store", scope.path)).into());
+        }
         page.load(None).await?;
         self.checks.renewals.record_success(page.reconciler.mount.id);
         Ok(page)

@@ -7,8 +7,8 @@
 //! The client may take any time over the directories of a page. Its walk continues when it lists one beyond the page.
 
 use super::bound::Bound;
-use super::compare::{Comparison, PAGE_KEYS};
-use super::cover::{recursive_scope, store_position};
+use super::compare::Comparison;
+use super::cover::{ListPlan, recursive_scope, store_position};
 use super::recheck::ignore_refusal;
 use super::reconcile::Reconciler;
 use super::request_locks::RequestKey;
@@ -101,8 +101,9 @@ impl FileSystem {
         }
         let after = store_position(directory, "", true);
         let scope = recursive_scope(reconciler, &path);
+        let plan = ListPlan { is_optional: true, ..ListPlan::plain(bound) };
         // A refusal may mean that the credential allows only the directory's own prefix.
-        match ignore_refusal(self.load_optional_page(reconciler, &scope, &after, PAGE_KEYS).await)? {
+        match ignore_refusal(self.load_page(reconciler, &scope, &after, plan).await)? {
             Some(page) if is_useful(&page) => self.checks.walks.lock().record_page(root, page.next),
             Some(_) | None => self.checks.walks.lock().back_off(root),
         }

@@ -4,8 +4,7 @@
 //! the page still serves later calls.
 
 use super::bound::Bound;
-use super::compare::PAGE_KEYS;
-use super::cover::recursive_scope;
+use super::cover::{ListPlan, recursive_scope};
 use super::price::LISTED_ENTRIES_MIN;
 use super::recheck::ignore_refusal;
 use super::reconcile::Reconciler;
@@ -89,7 +88,7 @@ impl FileSystem {
         if !is_dense || !self.checks.bets.lock().is_solvent(root.spot.mount) {
             return Ok(());
         }
-        let listed = self.list_due(root, &survey).await;
+        let listed = self.list_due(root, &survey, bound).await;
         self.checks.spans.lock().restart_count(after, until);
         listed
     }
@@ -97,17 +96,17 @@ impl FileSystem {
     /// Lists a page that its readers have already paid for.
     pub(super) async fn renew_page(&self, root: &Status, after: &TreeKey, bound: Bound) -> Result<(), Error> {
         let survey = self.survey(root, &after.position, bound).await?;
-        self.list_due(root, &survey).await
+        self.list_due(root, &survey, bound).await
     }
 
     /// Lists one page from the first due file, if it renews enough files and the store's credit allows it.
-    async fn list_due(&self, root: &Status, survey: &Survey) -> Result<(), Error> {
+    async fn list_due(&self, root: &Status, survey: &Survey, bound: Bound) -> Result<(), Error> {
         if survey.due_files < LISTED_ENTRIES_MIN || !self.checks.bets.lock().place(root.spot.mount) {
             return Ok(());
         }
         let reconciler = Reconciler::new(self.clone(), root.mount.clone());
         let scope = recursive_scope(&reconciler, &root.spot.path);
         let after = format!("{}{}", scope.key, survey.due_after);
-        ignore_refusal(Box::pin(self.load_page(&reconciler, &scope, &after, PAGE_KEYS)).await).map(drop)
+        ignore_refusal(Box::pin(self.load_page(&reconciler, &scope, &after, ListPlan::plain(bound))).await).map(drop)
     }
 }
