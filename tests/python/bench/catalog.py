@@ -61,7 +61,7 @@ PARTS = {
     "web": Part("File-browser pages by directory size; 2 minutes"),
     "zookeeper": Part("ZooKeeper mode: journal flush latency against Raft, and failover time; 2 minutes"),
     "kubernetes": Part("Installation time and warm reads in a pod; needs root, 5 minutes", needs=["kubernetes"]),
-    "soak": Part("Resource use under long churn; 55 minutes", needs=["hadoop"], is_strict=True, is_default=False),
+    "soak": Part("Resource use under long churn; 70 minutes", needs=["hadoop"], is_strict=True, is_default=False),
     "wire": Part("Metadata calls per CPU-second, for official and native clients", rust_rows=["wire"], is_strict=True),
     "group": Part("Metadata calls per CPU-second of the leader of three masters", rust_rows=["group"]),
     "warm": Part("A warm read by the official client, against a bare server", rust_rows=["warm"], is_strict=True),

@@ -207,5 +207,6 @@ if __name__ == "__main__":
             "files": soak_plateau.files,
             "directories": soak_plateau.directories,
             "connections": soak_plateau.connections,
+            "mount": soak_plateau.opened_files,
         }
     )

@@ -1,8 +1,8 @@
-"""Churns a master until its bounded tables are full, and checks that its memory then levels off.
+"""Churns a master or a mount until its bounded tables are full, and checks that its memory then levels off.
 
 The largest tables have no setting, and take days to fill at the pace of the row `soak`. These rows therefore repeat the
-cheapest calls that add to them, without pauses. `design/metastore.md` lists the tables. With `--shrink`, they may not
-settle in the first third of a row, which then misses its target.
+cheapest calls that add to them, without pauses. `design/metastore.md` lists the master's tables. With `--shrink`, they
+may not settle in the first third of a row, which then misses its target.
 """
 
 import contextlib
@@ -12,8 +12,11 @@ from collections.abc import Callable, Iterator
 from bench.driver import MIB, Driver, anonymous_bytes
 from bench.harness import REPORTS, Figure, Run
 from bench.levels import TOLERANCE, Levels
+from bench.soak_clients import FuseClient
 from bench.soak_handshake import shake_hands
+from bench.soak_workloads import mixed, shared_objects
 from bench.split_cluster import SplitCluster
+from fuse.mount import Mount
 from stores.listings import Listed, serve
 from stores.proxy import Proxy
 
@@ -23,6 +26,7 @@ ROUNDS = 240
 NAMES = 5000
 STORED_FILES = 125
 CONNECTIONS = 2500
+MIXED_STEPS = 100
 
 LOWERED_BOUNDS = {
     # The master keeps the journal's entries since its last checkpoint, and a listing makes few but large ones.
@@ -55,7 +59,7 @@ def files(run: Run) -> Iterator[Figure]:
         # The names repeat, because so few new ones would never fill the table of missing paths.
         cycle(through, "/stored", STORED_FILES, length=1, in_flight=2)
 
-    yield measure(run, cluster, "files", NAMES, churn)
+    yield measure(run, "master", cluster.master.pid, "files", NAMES, churn)
 
 
 def directories(run: Run) -> Iterator[Figure]:
@@ -72,7 +76,7 @@ def directories(run: Run) -> Iterator[Figure]:
         cluster.cli("ns", "delete", name)
         assert not any(client.batch_exists([f"/missing-{number}-{path}" for path in range(NAMES)]))
 
-    yield measure(run, cluster, "directories", NAMES, churn)
+    yield measure(run, "master", cluster.master.pid, "directories", NAMES, churn)
 
 
 def connections(run: Run) -> Iterator[Figure]:
@@ -82,7 +86,29 @@ def connections(run: Run) -> Iterator[Figure]:
         for _ in range(CONNECTIONS):
             shake_hands(cluster.master.rpc_port)
 
-    yield measure(run, cluster, "connections", CONNECTIONS, churn)
+    yield measure(run, "master", cluster.master.pid, "connections", CONNECTIONS, churn)
+
+
+def opened_files(run: Run) -> Iterator[Figure]:
+    """Each round opens the empty files of a new namespace on a mount, and does some of the work of the row `soak`."""
+    run.bucket.put_many(shared_objects())
+    cluster = start_cluster(run)
+    cluster.mount("data", f"s3://{run.bucket.name}/", run.bucket.server.endpoint)
+    cluster.cli("fs", "mkdir", "/data/own")
+    proxy = run.cleanup.enter_context(Proxy(run.bucket.server.port))
+    serve(proxy, [Listed(f"{number:05}", size=0) for number in range(NAMES)])
+    mount = run.cleanup.enter_context(Mount(cluster, root="/", lifetime=3600))
+    workload = mixed(FuseClient(mount / "data"), "own")
+
+    def churn(number: int) -> None:
+        name = f"listed-{number}"
+        cluster.mount(name, f"s3://{run.bucket.name}/", proxy.endpoint)
+        assert [path.read_bytes() for path in (mount / name).iterdir()] == [b""] * NAMES
+        cluster.cli("ns", "delete", name)
+        for _ in range(MIXED_STEPS):
+            next(workload)
+
+    yield measure(run, "mount", mount.pid, "opens", NAMES, churn)
 
 
 def start_cluster(run: Run) -> SplitCluster:
@@ -94,8 +120,8 @@ def start_driver(run: Run, cluster: SplitCluster, write_type: str) -> Driver:
     return run.cleanup.enter_context(contextlib.closing(driver))
 
 
-def measure(run: Run, cluster: SplitCluster, unit: str, per_round: int, churn: Callable[[int], None]) -> Figure:
-    """Samples the master's memory after each round. Writes each sample to reports/soak-UNIT.csv at once."""
+def measure(run: Run, process: str, pid: int, unit: str, per_round: int, churn: Callable[[int], None]) -> Figure:
+    """Samples a process's memory after each round. Writes each sample to reports/soak-UNIT.csv at once."""
     rounds = max(3, run.scaled(ROUNDS))
     samples = []
     REPORTS.mkdir(parents=True, exist_ok=True)
@@ -103,10 +129,10 @@ def measure(run: Run, cluster: SplitCluster, unit: str, per_round: int, churn: C
         print(f"{unit},anonymous memory (MiB),threads", file=file)
         for number in range(1, rounds + 1):
             churn(number)
-            samples.append(anonymous_bytes([cluster.master.pid]) / MIB)
-            threads = len(os.listdir(f"/proc/{cluster.master.pid}/task"))
+            samples.append(anonymous_bytes([pid]) / MIB)
+            threads = len(os.listdir(f"/proc/{pid}/task"))
             print(f"{number * per_round},{samples[-1]:.1f},{threads}", file=file)
     levels = Levels.of(samples)
-    what = f"master over {rounds * per_round:,} {unit}, anonymous memory (MiB)"
+    what = f"{process} over {rounds * per_round:,} {unit}, anonymous memory (MiB)"
     measured = f"{levels.middle:.1f} in the middle third, {levels.last:.1f} in the last, {max(samples):.1f} at most"
     return Figure(what, measured, f"rise ≤ {TOLERANCE:.0%} or 2", levels.has_levelled_off(noise=2))
