@@ -25,7 +25,7 @@ pytestmark = [pytest.mark.full, pytest.mark.minio]
 
 PAGE = Path(__file__).parents[3] / "docs/use/models.md"
 BLOCKS = re.findall(r"^```\w+\n(.*?)^```", PAGE.read_text(), re.MULTILINE | re.DOTALL)
-MOUNT_BUCKET, LOAD_FILES, MOUNT_CLUSTER, USE_GATEWAY, STREAM, LOAD_AHEAD, RELEASE = BLOCKS
+MOUNT_BUCKET, LOAD_FILES, MOUNT_CLUSTER, USE_GATEWAY, STREAM, LOAD_AHEAD, LOAD_MOUNT, RELEASE = BLOCKS
 PRINT_CHECKSUMS = """
 import json, zlib
 print(json.dumps({name: zlib.crc32(tensor.numpy()) for name, tensor in weights.items()}))
@@ -112,11 +112,14 @@ def test_safetensors_loads_from_a_mounted_bucket_and_then_from_its_cache(first, 
     assert not proxy.requests("GetObject")
 
 
-def test_a_read_only_mount_of_a_bucket_loads_ahead(first, bucket, user, proxy):
+def test_a_mount_of_a_bucket_loads_a_version_that_it_listed_during_the_upload(bucket, user, proxy):
     user.adopt("models", sh(user, MOUNT_BUCKET.replace("s3://bucket", f"s3://{bucket.name}")))
-    sh(user, re.search("`(goosefs fs load .*?)`", PAGE.read_text())[1].replace("v2", "v1"))
+    bucket.put("models/llama/v3/config.json", b"{}")
+    assert sh(user, "ls models/llama/v3").split() == ["config.json"]
+    third = upload(bucket, "v3")
+    sh(user, LOAD_MOUNT.replace("v2", "v3"))
     proxy.clear()
-    assert loaded_checksums(user, LOAD_FILES) == first.checksums
+    assert loaded_checksums(user, LOAD_FILES.replace("v1", "v3")) == third.checksums
     assert not proxy.requests("GetObject")
 
 
