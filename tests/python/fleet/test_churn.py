@@ -19,6 +19,9 @@ WORKERS = 12
 SIZE = 200 * KIB
 STORED_FILES = 100
 PAUSE_SECONDS = 0.05
+MOUNT_SECONDS = 1800
+# About 600 steps give one of 13 workers ten new files, once the clients have a new worker list.
+STEPS_TO_USE_A_WORKER = 6000
 
 
 class Load:
@@ -86,11 +89,22 @@ def restart_workers(fleet):
         fleet.start_workers(n)
 
 
-def replace_workers(fleet):
+def wait_for_blocks(fleet, worker, loads):
+    """Waits until clients use the worker. The limit counts their steps, because a slow machine writes fewer files."""
+    limit = sum(load.steps for load in loads) + STEPS_TO_USE_A_WORKER
+
+    def has_blocks():
+        assert sum(load.steps for load in loads) < limit, "the clients do not use the new worker"
+        return fleet.admin("ls", worker)["usedBytes"] > 10 * SIZE
+
+    eventually(has_blocks, MOUNT_SECONDS, "blocks on the new worker")
+
+
+def replace_workers(fleet, loads):
     """Adds workers, and removes them again once clients have used them."""
     for n, flags in [(WORKERS, []), (WORKERS + 1, ["--hand-over"])]:
         fleet.start_workers(n)
-        eventually(lambda n=n: fleet.admin("ls", n)["usedBytes"] > 10 * SIZE, 2 * SECONDS, "blocks on the new worker")
+        wait_for_blocks(fleet, n, loads)
         fleet.admin("drain", n, "--wait", *flags)
         fleet.stop_worker(n)
         fleet.run("fsadmin", "worker", "forget", fleet.host(n))
@@ -127,7 +141,7 @@ def test_no_call_on_persisted_data_fails_during_churn(start_fleet, bucket, s3_se
     # The mount's requests must not pass through `proxy`, which runs in this process.
     fleet = start_fleet(WORKERS, {}, s3_server.endpoint, ["--wPolicy", "CACHE_THROUGH"])
     with contextlib.ExitStack() as stack:
-        mount = stack.enter_context(Mount(fleet, lifetime=1800))
+        mount = stack.enter_context(Mount(fleet, lifetime=MOUNT_SECONDS))
         _, port = stack.enter_context(proxy_process(fleet, fleet.address))
         s3 = Endpoint.create_key(fleet.run, port, getpass.getuser()).client()
         loads = [official_load(fleet.client()), mount_load(mount), gateway_load(s3)]
@@ -135,7 +149,7 @@ def test_no_call_on_persisted_data_fails_during_churn(start_fleet, bucket, s3_se
         for load in loads:
             stack.callback(load.stop.set)
             pool.submit(load.run)
-        for churn in [pool.submit(restart_workers, fleet), pool.submit(replace_workers, fleet)]:
+        for churn in [pool.submit(restart_workers, fleet), pool.submit(replace_workers, fleet, loads)]:
             churn.result()
     print({load.name: load.steps for load in loads})
     assert [failure for load in loads for failure in load.failures] == []
