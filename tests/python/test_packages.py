@@ -109,7 +109,7 @@ def test_cargo_install_builds_a_binary_that_serves_a_file(host, repository):
 
 
 def test_the_wheel_installs_and_works_after_a_fork(packages, own_local, tmp_path):
-    assert "-cp310-abi3-" in packages[".whl"].name
+    assert "-cp313-abi3-" in packages[".whl"].name
     check_python_package(packages[".whl"], own_local, tmp_path)
 
 
@@ -327,11 +327,12 @@ def repository(tmp_path):
 
 def copy_libraries(source, destination):
     """Copies compiled libraries and cargo's records of them, keeping modification times."""
-    for name in [".fingerprint", "build"]:
-        shutil.copytree(source / name, destination / name, symlinks=True)
-    (destination / "deps").mkdir()
-    for library in source.glob("deps/lib*"):
-        shutil.copy2(library, destination / "deps")
+
+    def programs(directory, names):
+        paths = [pathlib.Path(directory, name) for name in names if not name.startswith(("lib", "build_script"))]
+        return [path.name for path in paths if path.is_file() and os.access(path, os.X_OK)]
+
+    shutil.copytree(source / "build", destination / "build", symlinks=True, ignore=programs)
 
 
 def fast_build_flags():

@@ -41,8 +41,12 @@ impl Release {
 
 fn cached_build(root: &Path, target: &Path, commit: &str) -> Result<Option<PathBuf>> {
     let binary = target.join(format!("goosefs-{commit}"));
-    // Concurrent tests may need the same release.
-    let lock = fs::File::create(binary.with_extension("lock"))?;
+    if binary.is_file() {
+        return Ok(Some(binary));
+    }
+    // The releases share most of their dependencies with each other, so they take turns in one target directory.
+    let old_target = target.join("releases");
+    let lock = fs::File::create(old_target.with_extension("lock"))?;
     lock.lock()?;
     if binary.is_file() {
         return Ok(Some(binary));
@@ -54,29 +58,31 @@ fn cached_build(root: &Path, target: &Path, commit: &str) -> Result<Option<PathB
     eprintln!("--- building the release at {commit} once, into {}", binary.display());
     let checkout = tempfile::tempdir_in(target)?;
     let archive = checkout.path().join("source.tar");
-    let old_target = side_build::copy_libraries(target)?;
     run(Command::new("git").args(["archive", commit, "--output"]).arg(&archive).current_dir(root))?;
-    // --touch makes the sources newer than every copied artifact, so cargo rebuilds all workspace crates.
+    // --touch makes the sources newer than the artifacts of other releases, so cargo rebuilds all workspace crates.
     run(Command::new("tar").args(["--extract", "--touch", "--file"]).arg(&archive).current_dir(&checkout))?;
-    copy_profiles(root, checkout.path())?;
+    adapt_manifest(root, checkout.path())?;
 
     let mut cargo = Command::new("cargo");
-    // Selecting the examples enables the features of dev-dependencies, as in the copied libraries.
+    // Selecting the examples enables the features of dev-dependencies, as in our own test build.
     cargo.args(["build", "--locked", "--workspace", "--bin=goosefs", "--examples"]);
-    // CI lints the workspace while it compiles it, but today's lints do not apply to an old release.
+    // CI lints the workspace while it compiles it.
     cargo.env_remove("RUSTC_WORKSPACE_WRAPPER");
     for package in workspace_packages(checkout.path())? {
         cargo.arg(format!("--config=profile.dev.package.{package}.opt-level=0"));
     }
-    side_build::run(cargo.env("CARGO_INCREMENTAL", "0").current_dir(&checkout), old_target.path(), &binary)?;
+    side_build::run(cargo.env("CARGO_INCREMENTAL", "0").current_dir(&checkout), &old_target, &binary)?;
     Ok(Some(binary))
 }
 
-/// Gives an old checkout today's profiles, because cargo reuses a library only if it has the same settings.
-fn copy_profiles(root: &Path, checkout: &Path) -> Result<()> {
+/// Gives an old checkout today's profiles, because cargo reuses a library only if it has the same settings. Removes its
+/// denied lints, because a later compiler finds more.
+fn adapt_manifest(root: &Path, checkout: &Path) -> Result<()> {
     let read = |dir: &Path| -> Result<Table> { Ok(fs::read_to_string(dir.join("Cargo.toml"))?.parse()?) };
     let mut manifest = read(checkout)?;
     manifest.insert("profile".into(), read(root)?.remove("profile").context("Cargo.toml has no profiles")?);
+    let workspace = manifest.get_mut("workspace").and_then(toml::Value::as_table_mut);
+    workspace.context("Cargo.toml has no workspace")?.insert("lints".into(), Table::new().into());
     Ok(fs::write(checkout.join("Cargo.toml"), manifest.to_string())?)
 }
 
@@ -99,17 +105,18 @@ mod tests {
 
     #[test]
     fn the_old_commit_is_built_once_and_never_mixed_with_the_current_build() {
-        let manifest = "[package]\nname = 'goosefs'\nedition = '2024'\n[workspace]\n\
+        let manifest = "[package]\nname = 'goosefs'\nedition = '2024'\n[lints]\nworkspace = true\n\
+                        [workspace.lints.rust]\nunused_must_use = 'deny'\n\
                         [profile.dev]\ndebug = false\nincremental = false\n";
         let (tree, _dir) = Tree::fixture(&[
             ("Cargo.toml", manifest),
             ("src/lib.rs", r#"pub const AGE: &str = "old";"#),
-            ("src/main.rs", r#"fn main() { print!("{}", goosefs::AGE); }"#),
+            ("src/main.rs", r#"fn main() { print!("{}", goosefs::AGE); Ok::<_, ()>(()); }"#),
         ]);
         let (root, target) = (tree.root(), tree.root().join("target"));
         let script = "cargo generate-lockfile --offline; git init; git add .
             git -c user.name=test -c user.email=test@example.com -c commit.gpgsign=false commit -m old
-            sed -i s/old/new/ src/lib.rs; cargo build";
+            sed -i s/old/new/ src/lib.rs; sed -i s/deny/allow/ Cargo.toml; cargo build";
         run(Command::new("sh").args(["-ec", script]).current_dir(root).env("CARGO_TARGET_DIR", &target)).unwrap();
 
         let old = cached_build(root, &target, "HEAD").unwrap().unwrap();

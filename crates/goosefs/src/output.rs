@@ -16,7 +16,7 @@ pub fn size_or_bytes(bytes: u64, human: bool) -> String {
 pub fn time(timestamp: UnixMs, zone: &TimeZone) -> String {
     match Timestamp::from_millisecond(timestamp.0) {
         Ok(instant) => {
-            let local = instant.to_zoned(zone.clone());
+            let local = instant.to_zoned_datetime(zone.clone());
             format!("{}:{:03}", local.strftime("%m-%d-%Y %H:%M:%S"), timestamp.0.rem_euclid(1000))
         }
         // The time is outside the calendar's range, so show the stored value.

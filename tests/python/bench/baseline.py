@@ -40,6 +40,9 @@ def build(checkout: Path, target: Path, commit: str) -> Path:
             _check_out(checkout, commit, work)
             cargo = ["cargo", "build", "--locked", f"--config={config}", f"--profile={PROFILE}"]
             cargo += [f"--package={name}" for name in PACKAGES] + [f"--bin={name}" for name in PROGRAMS]
+            # A later compiler finds more cases of a denied lint.
+            manifest = work / "source/Cargo.toml"
+            manifest.write_text(manifest.read_text().replace('= "deny"', '= "warn"'))
             subprocess.run([*cargo, f"--target-dir={work / 'target'}"], cwd=work / "source", check=True)
             (work / "programs").mkdir(exist_ok=True)
             for name in PROGRAMS:

@@ -27,6 +27,9 @@ def test_open_files_and_locks_survive_an_upgrade_and_a_rollback_of_the_daemon(st
             mount.cli("restart", mount.path, binary=binary)
             assert os.path.samefile(f"/proc/{mount.pid}/exe", binary)
             assert not rival.is_free("locked", "flock")
+            # The layout of this request depends on what the first release agreed with the kernel.
+            os.setxattr(mount.path / "locked", "user.daemon", data)
+            assert os.getxattr(mount.path / "locked", "user.daemon") == data
             for file in files:
                 writer.write(file, data)
         for file in files:

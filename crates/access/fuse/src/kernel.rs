@@ -19,7 +19,7 @@ use crate::process::Caller;
 use crate::vfs::{ReadRequest, Vfs};
 use client::files::Lock;
 use fuser::{
-    Errno, FileHandle, INodeNo, InitFlags, KernelConfig, OpenFlags, ReplyData, ReplyEmpty, ReplyOpen, Request,
+    Errno, FileHandle, INodeNo, InitFlags, KernelConfig, LockType, OpenFlags, ReplyData, ReplyEmpty, ReplyOpen, Request,
 };
 use reply::Reply;
 use requests::Effect;
@@ -117,8 +117,16 @@ impl Kernel {
         Box::pin(task)
     }
 
-    fn serve_lock(&self, request: &Request, handle: FileHandle, lock: Lock, mode: i32, waits: bool, reply: ReplyEmpty) {
-        if mode == libc::F_UNLCK {
+    fn serve_lock(
+        &self,
+        request: &Request,
+        handle: FileHandle,
+        lock: Lock,
+        mode: LockType,
+        waits: bool,
+        reply: ReplyEmpty,
+    ) {
+        if mode == LockType::Unlock {
             return self.serve(request, "unlock", reply, |vfs, _| async move {
                 vfs.unlock(&vfs.handles.get(handle)?.node, lock.owner, lock.range).await
             });
@@ -175,6 +183,8 @@ pub(crate) fn negotiate(options: &Options, config: &mut KernelConfig) -> io::Res
     config.set_max_background(BACKGROUND_REQUESTS).expect("the count is positive");
     // This can only lower the kernel's default. The supervisor raises it afterwards.
     let _ = config.set_max_readahead(options.max_readahead.max(1));
+    // This flag changes the layout of a request, which a daemon and a supervisor of different releases must agree on.
+    config.remove_capabilities(InitFlags::FUSE_SETXATTR_EXT);
     let capabilities = required | (optional & config.capabilities());
     config.add_capabilities(capabilities).map_err(|lacks| io::Error::other(format!("the kernel lacks {lacks:?}")))
 }

@@ -4,6 +4,8 @@ use crate::runtime::{ProcessLocal, wait};
 use client::FileSystem;
 use client::files::{Entry, Result};
 use client::read_ahead::{RangePolicy, RangeReader, StreamPolicy, StreamReadAhead};
+use pyo3::buffer::PyBuffer;
+use pyo3::exceptions::PyTypeError;
 use pyo3::ffi;
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
@@ -66,11 +68,13 @@ impl Reader {
         Ok(data)
     }
 
-    /// Takes an address, because the stable ABI of Python 3.10 has no buffer protocol.
-    fn read_into(&self, py: Python<'_>, offset: u64, address: usize, length: usize) -> PyResult<usize> {
-        let length = length.min(self.bytes_after(offset));
-        // SAFETY: the only caller, `ReadableFile.readinto`, holds a writable and contiguous view of this memory.
-        let target = unsafe { Target::new(std::ptr::with_exposed_provenance_mut(address), length) };
+    fn read_into(&self, py: Python<'_>, offset: u64, buffer: PyBuffer<u8>) -> PyResult<usize> {
+        if buffer.readonly() || !buffer.is_c_contiguous() {
+            return Err(PyTypeError::new_err("the buffer is not writable and contiguous"));
+        }
+        let length = buffer.len_bytes().min(self.bytes_after(offset));
+        // SAFETY: the memory is writable and contiguous, and `buffer` keeps it in place until the read has ended.
+        let target = unsafe { Target::new(buffer.buf_ptr().cast(), length) };
         wait(py, self.file.fill(offset, target))?;
         Ok(length)
     }

@@ -136,7 +136,7 @@ impl SpoolFile {
         let new_bytes = range.end - range.start;
         let growth = new_bytes.saturating_sub(old_bytes);
         let grow = |used: u64| used.checked_add(growth).filter(|used| used <= limit_bytes || growth == 0);
-        if let Err(used) = used_bytes.fetch_update(Relaxed, Relaxed, grow) {
+        if let Err(used) = used_bytes.try_update(Relaxed, Relaxed, grow) {
             let message =
                 format!("the spool is full: it holds {used} bytes and needs {growth} more; raise {limit_key}");
             return Err(io::Error::new(io::ErrorKind::StorageFull, message));

@@ -74,6 +74,7 @@ impl KeySource {
 
     fn fetcher(&self) -> Result<Fetcher, Error> {
         // This fails only if a provider is installed already.
+        #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
         let _ = rustls::crypto::ring::default_provider().install_default();
         let mut builder = Client::builder().https_only(true).timeout(REQUEST_TIMEOUT).user_agent("goosefs");
         if let Some(file) = &self.ca_file {

@@ -138,7 +138,7 @@ pub struct BlockRead {
     /// The cached copy of the block, which may lack pieces.
     lease: Option<Arc<Lease>>,
     /// The flags of the cached copies from which bytes have been returned.
-    used_copies: SmallVec<[CorruptionFlag; 1]>,
+    used_copies: SmallVec<CorruptionFlag, 1>,
     source: Source,
     /// Time of the first miss since the read last used the cache.
     missed_at: Option<Instant>,

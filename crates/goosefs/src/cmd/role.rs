@@ -53,6 +53,7 @@ where
 pub fn prepare_process() {
     // Several dependencies use TLS, so select a single crypto provider. The call fails only if one is already
     // installed, which cannot happen because a process runs only one role.
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     raise_open_file_limit();
     crate::streams::make_output_optional();

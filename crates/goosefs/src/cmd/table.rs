@@ -58,7 +58,7 @@ impl Command {
             Command::Ls(args) => ls::run(args, &fs).await,
             Command::Sync { db } => {
                 let tables = fs.tables(ListTablesRequest { database: db, sync: true }).await?;
-                print(&ls::table_columns(&tables))?;
+                crate::streams::stdout().write_all(ls::table_columns(&tables).as_bytes())?;
                 Ok(ExitCode::from(u8::from(tables.iter().any(|table| !table.problem.is_empty()))))
             }
             Command::Load(args) => jobs::load(args, &fs).await,

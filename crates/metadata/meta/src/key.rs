@@ -55,7 +55,7 @@ pub fn worker_key(worker: WorkerId) -> [u8; ID_BYTES] {
 }
 
 /// A directory id followed by a name. Most edge keys fit inline, without an allocation.
-pub type EdgeKey = SmallVec<[u8; 64]>;
+pub type EdgeKey = SmallVec<u8, 64>;
 
 /// Returns the key for [`crate::Family::Edges`], and for a tombstone in [`crate::Family::Loads`].
 pub fn edge_key(directory: InodeId, name: &Name) -> EdgeKey {
@@ -64,8 +64,8 @@ pub fn edge_key(directory: InodeId, name: &Name) -> EdgeKey {
 
 /// Like [`edge_key`], but accepts `None` as the name of `/`.
 pub(crate) fn place_key(directory: InodeId, name: Option<&Name>) -> EdgeKey {
-    let mut key = EdgeKey::from_slice(&inode_key(directory));
-    key.extend_from_slice(name.map_or("", Name::as_str).as_bytes());
+    let mut key = EdgeKey::from(inode_key(directory).as_slice());
+    key.extend(name.map_or("", Name::as_str).as_bytes());
     key
 }
 

@@ -278,7 +278,7 @@ impl Pins {
     /// Returns whether an inode or one of its ancestors is pinned. Cost: one lookup per level, and none if there are no
     /// pins.
     pub fn covers(&self, read: &dyn Read, inode: InodeId) -> Result<bool, StoreError> {
-        let mut current = Some(inode).filter(|_| !self.inodes.is_empty());
+        let mut current = (!self.inodes.is_empty()).then_some(inode);
         while let Some(inode) = current {
             if self.inodes.contains(&inode) {
                 return Ok(true);

@@ -64,12 +64,11 @@ impl Data {
             head.copy_from_slice(&self.line(line_index)[skip..skip + head.len()]);
             line_index += 1;
         }
-        let mut lines = rest.chunks_exact_mut(LINE_BYTES);
-        for line in &mut lines {
-            line.copy_from_slice(&self.line(line_index));
+        let (lines, tail) = rest.as_chunks_mut();
+        for line in lines {
+            *line = self.line(line_index);
             line_index += 1;
         }
-        let tail = lines.into_remainder();
         tail.copy_from_slice(&self.line(line_index)[..tail.len()]);
     }
 
@@ -100,9 +99,9 @@ impl Data {
     fn line(&self, index: u64) -> [u8; LINE_BYTES] {
         let mixed = mix(index.wrapping_mul(GOLDEN) ^ mix(self.seed));
         let mut line = [0; LINE_BYTES];
-        for (word, factor) in line.chunks_exact_mut(WORD_BYTES).zip(FACTORS) {
+        for (word, factor) in line.as_chunks_mut::<WORD_BYTES>().0.iter_mut().zip(FACTORS) {
             let value = mixed.wrapping_mul(factor);
-            word.copy_from_slice(&(value ^ value >> 32).to_le_bytes());
+            *word = (value ^ value >> 32).to_le_bytes();
         }
         line
     }

@@ -8,15 +8,15 @@ use crate::statistics::{STATE_XATTR, STATISTICS_XATTR};
 use crate::vfs::{NewMode, ReadRequest, SetAttributes, WriteKind};
 use client::files::{Existing, Lock, LockKind, XattrMode};
 use fuser::{
-    AccessFlags, BsdFileFlags, Errno, FileHandle, FileType, Filesystem, INodeNo, IoctlFlags, KernelConfig, LockOwner,
-    OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry,
-    ReplyIoctl, ReplyLock, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request, RequestId, TimeOrNow, WriteFlags,
+    AccessFlags, Errno, FallocateFlags, FileHandle, FileType, Filesystem, INodeNo, IoctlFlags, KernelConfig, LockOwner,
+    LockType, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectoryPlus, ReplyEmpty,
+    ReplyEntry, ReplyIoctl, ReplyLock, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request, RequestId,
+    SecurityContext, SetAttr, WriteFlags, XattrFlags,
 };
 use std::ffi::OsStr;
 use std::io;
 use std::ops::RangeInclusive;
 use std::path::Path;
-use std::time::SystemTime;
 use types::Mode;
 
 impl Filesystem for Kernel {
@@ -53,18 +53,8 @@ impl Filesystem for Kernel {
         &self,
         request: &Request,
         id: INodeNo,
-        mode: Option<u32>,
-        uid: Option<u32>,
-        gid: Option<u32>,
-        size: Option<u64>,
-        atime: Option<TimeOrNow>,
-        mtime: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        SetAttr { mode, uid, gid, size, atime, mtime, .. }: SetAttr,
         handle: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
         _: bool,
         reply: ReplyAttr,
     ) {
@@ -89,13 +79,15 @@ impl Filesystem for Kernel {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
+        kind: FileType,
+        mode: fuser::Mode,
+        umask: fuser::Mode,
         _: u32,
         _: Owner,
+        _: &[SecurityContext],
         reply: ReplyEntry,
     ) {
-        if mode & libc::S_IFMT != libc::S_IFREG {
+        if kind != FileType::RegularFile {
             return reply.error(Errno::EPERM);
         }
         let name = name.to_owned();
@@ -109,9 +101,10 @@ impl Filesystem for Kernel {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
+        mode: fuser::Mode,
+        umask: fuser::Mode,
         _: Owner,
+        _: &[SecurityContext],
         reply: ReplyEntry,
     ) {
         let name = name.to_owned();
@@ -120,7 +113,16 @@ impl Filesystem for Kernel {
         });
     }
 
-    fn symlink(&self, request: &Request, parent: INodeNo, name: &OsStr, target: &Path, _: Owner, reply: ReplyEntry) {
+    fn symlink(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        target: &Path,
+        _: Owner,
+        _: &[SecurityContext],
+        reply: ReplyEntry,
+    ) {
         let (name, target) = (name.to_owned(), target.as_os_str().to_owned());
         self.serve(request, "symlink", reply, |vfs, caller| async move {
             vfs.symlink(caller, parent, &name, &target).await
@@ -176,16 +178,17 @@ impl Filesystem for Kernel {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
-        flags: i32,
+        mode: fuser::Mode,
+        umask: fuser::Mode,
+        flags: OpenFlags,
         _: bool,
         _: Owner,
+        _: &[SecurityContext],
         reply: ReplyCreate,
     ) {
-        let (name, mode, flags) = (name.to_owned(), new_mode(mode, umask), OpenFlags(flags));
+        let name = name.to_owned();
         self.serve(request, "create", reply, |vfs, caller| async move {
-            vfs.create(caller, (parent, &name), mode, flags).await
+            vfs.create(caller, (parent, &name), new_mode(mode, umask), flags).await
         });
     }
 
@@ -315,11 +318,12 @@ impl Filesystem for Kernel {
         id: INodeNo,
         name: &OsStr,
         value: &[u8],
-        flags: i32,
+        flags: XattrFlags,
         _: u32,
+        _: bool,
         reply: ReplyEmpty,
     ) {
-        let mode = match flags {
+        let mode = match flags.bits() {
             0 => XattrMode::Any,
             libc::XATTR_CREATE => XattrMode::Create,
             libc::XATTR_REPLACE => XattrMode::Replace,
@@ -345,10 +349,10 @@ impl Filesystem for Kernel {
         handle: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: FallocateFlags,
         reply: ReplyEmpty,
     ) {
-        let length = match mode {
+        let length = match mode.bits() {
             0 => offset.saturating_add(length),
             libc::FALLOC_FL_KEEP_SIZE => 0,
             _ => return reply.error(Errno::EOPNOTSUPP),
@@ -369,11 +373,10 @@ impl Filesystem for Kernel {
         owner: LockOwner,
         start: u64,
         end: u64,
-        mode: i32,
-        pid: u32,
+        mode: LockType,
         reply: ReplyLock,
     ) {
-        let lock = lock(LockKind::Posix, owner, start..=end, mode, pid);
+        let lock = lock(LockKind::Posix, owner, start..=end, mode, 0);
         self.serve(request, "test_lock", reply, |vfs, _| async move { vfs.test_lock(handle, lock).await });
     }
 
@@ -385,7 +388,7 @@ impl Filesystem for Kernel {
         owner: LockOwner,
         start: u64,
         end: u64,
-        mode: i32,
+        mode: LockType,
         pid: u32,
         waits: bool,
         reply: ReplyEmpty,
@@ -399,7 +402,7 @@ impl Filesystem for Kernel {
         _: INodeNo,
         handle: FileHandle,
         owner: LockOwner,
-        mode: i32,
+        mode: LockType,
         pid: u32,
         waits: bool,
         reply: ReplyEmpty,
@@ -422,16 +425,16 @@ impl Filesystem for Kernel {
     }
 }
 
-fn lock(kind: LockKind, owner: LockOwner, range: RangeInclusive<u64>, mode: i32, pid: u32) -> Lock {
+fn lock(kind: LockKind, owner: LockOwner, range: RangeInclusive<u64>, mode: LockType, pid: u32) -> Lock {
     // The kernel ends a range that has no end at the largest offset.
     let range = if *range.end() >= i64::MAX.unsigned_abs() { *range.start()..=u64::MAX } else { range };
-    Lock { owner: client::files::LockOwner { kind, id: owner.0 }, is_exclusive: mode == libc::F_WRLCK, range, pid }
+    Lock { owner: client::files::LockOwner { kind, id: owner.0 }, is_exclusive: mode == LockType::Write, range, pid }
 }
 
-fn new_mode(mode: u32, umask: u32) -> NewMode {
+fn new_mode(mode: fuser::Mode, umask: fuser::Mode) -> NewMode {
     NewMode { requested: permissions(mode), umask: permissions(umask).bits() }
 }
 
-fn permissions(mode: u32) -> Mode {
-    Mode::new(u16::try_from(mode & 0o7777).expect("twelve bits fit"))
+fn permissions(mode: fuser::Mode) -> Mode {
+    Mode::new(mode.bits())
 }

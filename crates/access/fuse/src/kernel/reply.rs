@@ -7,8 +7,8 @@ use crate::vfs::{Attributes, Batch, Opened, Vfs};
 use bytes::Bytes;
 use client::files::LockConflict;
 use fuser::{
-    Errno, FileHandle, Generation, INodeNo, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectoryPlus, ReplyEmpty,
-    ReplyEntry, ReplyLock, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr,
+    Errno, FileHandle, Generation, INodeNo, LockType, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectoryPlus,
+    ReplyEmpty, ReplyEntry, ReplyLock, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr,
 };
 use std::io::IoSlice;
 
@@ -49,7 +49,7 @@ macro_rules! replies {
 impl Reply<Batch> for ReplyDirectoryPlus {
     fn send(mut self, vfs: &Vfs, result: Result<Batch>) -> Option<Errno> {
         let add = |next, name: &str, Attributes { attr, attr_ttl, entry_ttl }: &Attributes| {
-            self.add_with_ttls(attr.ino, next, name, attr_ttl, entry_ttl, attr, GENERATION)
+            self.add_with_ttls(next, name, attr_ttl, entry_ttl, attr, GENERATION)
         };
         let error = result.map(|batch| vfs.fill(batch, add)).err();
         match error {
@@ -81,12 +81,12 @@ replies! {
     }, with opened => (None, Some(opened.handle));
     reply: ReplyLock, conflict = Option<LockConflict> => match conflict {
         Some(LockConflict { is_exclusive, range, pid, is_same_session, .. }) => {
-            let mode = if is_exclusive { libc::F_WRLCK } else { libc::F_RDLCK };
+            let mode = if is_exclusive { LockType::Write } else { LockType::Read };
             // A process id of another host would name an unrelated process here.
             let (end, pid) = (i64::MAX.unsigned_abs().min(*range.end()), if is_same_session { pid } else { 0 });
             reply.locked(*range.start(), end, mode, pid);
         }
-        None => reply.locked(0, 0, libc::F_UNLCK, 0),
+        None => reply.locked(0, 0, LockType::Unlock, 0),
     };
     reply: ReplyData, target = String => reply.data(target.as_bytes());
     reply: ReplyData, (parts, _memory) = (Vec<Bytes>, Reservation) => {

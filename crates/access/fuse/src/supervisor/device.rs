@@ -42,8 +42,7 @@ impl Filesystem for Handshake {
 
 impl Device {
     pub fn mount(config: &Config, path: PathBuf) -> Result<Device, Error> {
-        // fuser passes `MountOption::Subtype` only to fusermount3.
-        let names = [MountOption::FSName(config.source.clone()), MountOption::CUSTOM(format!("subtype={SUBTYPE}"))];
+        let names = [MountOption::FSName(config.source.clone()), MountOption::Subtype(SUBTYPE.into())];
         let mut settings = fuser::Config::default();
         settings.mount_options = config.options.for_kernel().chain(names).collect();
         settings.acl = config.options.acl;

@@ -141,7 +141,7 @@ impl Vfs {
         let is_checked = self.kernel_checks_access(caller, &known)
             && !known.acl.has(AclScope::Access)
             && !(self.is_own_user(caller.uid) && right == Right::READ.and(Right::WRITE));
-        let access = Some(right).filter(|_| !is_checked);
+        let access = (!is_checked).then_some(right);
         let lookup = Lookup { access, ..Lookup::default() };
         let path = self.settled_path(node).await;
         let entry = if right == Right::READ {

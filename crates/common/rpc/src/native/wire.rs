@@ -248,15 +248,15 @@ impl Header {
             return;
         }
         let (crcs, data) = received.split_at(crcs_bytes);
-        for (piece, mut expected) in crcs.chunks_exact(CRC_BYTES).enumerate().skip(self.verified_bytes() / PIECE_BYTES)
-        {
+        let (crcs, _) = crcs.as_chunks::<CRC_BYTES>();
+        for (piece, expected) in crcs.iter().enumerate().skip(self.verified_bytes() / PIECE_BYTES) {
             let end = ((piece + 1) * PIECE_BYTES).min(self.bytes - crcs_bytes);
             let available_end = end.min(data.len());
             self.verified.extend(&data[self.verified_bytes()..available_end]);
             if available_end < end {
                 return;
             }
-            if self.verified.crcs().last() != Some(&expected.get_u32_le()) {
+            if self.verified.crcs().last() != Some(&u32::from_le_bytes(*expected)) {
                 return self.verified.truncate_last_piece();
             }
         }

@@ -69,7 +69,7 @@ impl RetryBudget {
         self.update(|tokens| tokens.checked_sub(RETRY_COST))
     }
     fn update(&self, step: impl FnMut(u64) -> Option<u64>) -> bool {
-        self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, step).is_ok()
+        self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, step).is_ok()
     }
 }
 

@@ -46,7 +46,7 @@ impl Permits {
     }
 
     pub fn try_acquire(self: &Arc<Permits>, count: u32) -> Option<Permit> {
-        if self.released.fetch_update(SeqCst, SeqCst, |released| released.checked_sub(count)).is_err() {
+        if self.released.try_update(SeqCst, SeqCst, |released| released.checked_sub(count)).is_err() {
             if self.semaphore.available_permits() < count as usize {
                 self.flush();
             }

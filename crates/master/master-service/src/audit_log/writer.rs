@@ -99,11 +99,11 @@ pub(super) fn append(config: &AuditLogConfig, batch: &mut Vec<u8>) -> io::Result
 fn open(config: &AuditLogConfig) -> io::Result<(File, u64)> {
     config.file.parent().map_or(Ok(()), std::fs::create_dir_all)?;
     let mut file = options().open(&config.file)?;
-    let (mut length, mut last) = (file.metadata()?.len(), [b'\n']);
+    let (mut length, mut last) = (file.metadata()?.len(), *b"\n");
     if length > 0 {
         file.read_exact_at(&mut last, length - 1)?;
     }
-    if last != [b'\n'] {
+    if last != *b"\n" {
         file.write_all(b"\n")?;
         length += 1;
     }

@@ -7,8 +7,12 @@ use testkit::fuzz::fuzz;
 fn samples(golden: &str) -> Vec<Vec<u8>> {
     let lines = golden.lines().filter_map(|line| line.split_once(' '));
     let bytes = |hex: &str| {
-        let digits =
-            hex.as_bytes().chunks_exact(2).map(|pair| std::str::from_utf8(pair).expect("hex digits are ASCII"));
+        let digits = hex
+            .as_bytes()
+            .as_chunks::<2>()
+            .0
+            .iter()
+            .map(|pair| std::str::from_utf8(pair).expect("hex digits are ASCII"));
         digits.map(|pair| u8::from_str_radix(pair, 16).expect("the golden file is hexadecimal")).collect()
     };
     let samples: Vec<Vec<u8>> = lines.map(|(_, hex)| bytes(hex)).collect();

@@ -31,7 +31,7 @@ pub struct Tracked<'a, S: ?Sized> {
 struct ReadSet {
     /// The commit sequence at which the read set was last validated.
     seen: u64,
-    versions: SmallVec<[(Slot, u64); READ_SET_INLINE]>,
+    versions: SmallVec<(Slot, u64), READ_SET_INLINE>,
     /// Length of `versions` that triggers the next deduplication.
     dedup_at: usize,
 }

@@ -135,7 +135,7 @@ fn victim(dir: &str) {
     let store = RocksStore::open(Path::new(dir), &small(), CLUSTER).expect("open");
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            for index in store.applied().0 + 1.. {
+            for index in store.applied().0 + 1..=u64::MAX {
                 let value = Some(Bytes::from(vec![7; 512]));
                 let name = Bytes::from(format!("key-{index:016}"));
                 let families = [Family::Edges, Family::Inodes, Family::Containers];

@@ -176,7 +176,7 @@ impl Filesystem for Server {
     fn readdirplus(&self, _: &Request, inode: INodeNo, _: FileHandle, offset: u64, mut reply: ReplyDirectoryPlus) {
         let tree = self.tree.lock();
         for (next_offset, (name, child)) in (1..).zip(&tree.node(inode).children).skip(offset as usize) {
-            if reply.add(*child, next_offset, name, &TIMEOUT, &tree.node(*child).attributes, Generation(0)) {
+            if reply.add(next_offset, name, &TIMEOUT, &tree.node(*child).attributes, Generation(0)) {
                 break;
             }
         }

@@ -103,9 +103,9 @@ pub async fn measure_stalls(setup: &Setup) -> Result<Vec<Figure>> {
     let stall_file = |n: usize| setup.dir.join(format!("master{n}.stall"));
     let mut cluster = setup.cluster("stalled", MASTERS)?;
     let library = compile_preload_library(&setup.dir, "stalled_sync", STALLED_SYNC_SOURCE);
-    for n in 0..MASTERS {
-        cluster.masters[n].set_env("LD_PRELOAD", &library);
-        cluster.masters[n].set_env("STALL_FILE", stall_file(n));
+    for (n, master) in cluster.masters.iter_mut().enumerate() {
+        master.set_env("LD_PRELOAD", &library);
+        master.set_env("STALL_FILE", stall_file(n));
     }
     let mut cluster = start_masters(cluster)?;
     cluster.start_worker(0)?;

@@ -173,7 +173,7 @@ impl Ledger {
     fn record_master_change(&mut self, change: &Change, before: &Objects, now_us: u64) {
         let (written, vacated) = match change {
             Change::Write(key) => (Some(key), None),
-            Change::Copy { from, to, removes } => (Some(to), Some(from).filter(|_| *removes && from != to)),
+            Change::Copy { from, to, removes } => (Some(to), (*removes && from != to).then_some(from)),
             Change::Rename { from, to, .. } if from == to => (None, None),
             Change::Rename { from, to, .. } => {
                 let keys: BTreeSet<String> = before.keys().chain(self.history.keys()).cloned().collect();

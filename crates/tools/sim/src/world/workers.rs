@@ -295,9 +295,9 @@ impl World {
                 requesters.push(Requester::DataClient { data_client, attempt });
             }
         }
-        for index in 0..self.workers.machines.len() {
-            let run_id = self.workers.machines[index].run_id;
-            if let Some(process) = &self.workers.machines[index].process {
+        for (index, machine) in self.workers.machines.iter().enumerate() {
+            let run_id = machine.run_id;
+            if let Some(process) = &machine.process {
                 let requests = process.outstanding.iter().filter(|(_, (to, _))| *to == Destination::Worker(worker));
                 requesters.extend(requests.map(|(request_id, _)| {
                     Requester::Worker(WorkerCallId { worker: index, run_id, request_id: *request_id })

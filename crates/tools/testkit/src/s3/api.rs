@@ -615,6 +615,7 @@ fn hasher(requested: &Checksum) -> ChecksumHasher {
         sha1: requested.checksum_sha1.as_ref().map(|_| Default::default()),
         sha256: requested.checksum_sha256.as_ref().map(|_| Default::default()),
         crc64nvme: requested.checksum_crc64nvme.as_ref().map(|_| Default::default()),
+        ..Default::default()
     }
 }
 

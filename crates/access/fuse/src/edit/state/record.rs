@@ -16,7 +16,7 @@ impl Edit {
             None if record.is_patch => Kind::Patch,
             None => Kind::Replacement,
         };
-        let written: Vec<_> = record.written.chunks_exact(2).map(|bounds| bounds[0]..bounds[1]).collect();
+        let written: Vec<_> = record.written.as_chunks().0.iter().map(|&[start, end]| start..end).collect();
         let last_append = <[u64; 2]>::try_from(&record.last_append[..]).ok();
         let attempt = <[u64; 5]>::try_from(&record.attempt[..]).ok().map(|[draft, origin, from, end, at]| Attempt {
             draft: ContainerId(draft).file(),

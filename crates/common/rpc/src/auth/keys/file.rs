@@ -101,7 +101,7 @@ impl KeyFileKind {
             return Err(self.damaged(path, why));
         }
         let mut key = Key([0; KEY_BYTES]);
-        for (byte, pair) in key.0.iter_mut().zip(digits.chunks_exact(2)) {
+        for (byte, pair) in key.0.iter_mut().zip(digits.as_chunks::<2>().0) {
             let pair =
                 std::str::from_utf8(pair).ok().filter(|pair| pair.bytes().all(|digit| digit.is_ascii_hexdigit()));
             *byte = pair

@@ -7,7 +7,6 @@ use crate::security::{CertificateFiles, ConfigError, Security, SecurityStatus};
 use crate::stream::{Buffered, Stream};
 use parking_lot::Mutex;
 use rustls::ServerConfig;
-use rustls::crypto::ring::default_provider;
 use rustls::sign::SingleCertAndKey;
 use std::sync::Arc;
 use std::time::Duration;
@@ -92,7 +91,9 @@ impl Loaded {
         let key = certified_key(files, &contents.0, &contents.1)?;
         let expires =
             key.cert.first().and_then(|leaf| pki::Certificate::from_der(leaf).ok()).map(|leaf| leaf.not_after);
-        let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+        #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .expect("the provider supports the default versions")
             .with_no_client_auth()

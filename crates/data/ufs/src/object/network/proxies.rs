@@ -87,7 +87,7 @@ struct Exceptions {
 
 impl Exceptions {
     fn new(text: String) -> Exceptions {
-        Exceptions { hosts: Matcher::builder().all("http://localhost").no(text.as_str()).build(), text }
+        Exceptions { hosts: Matcher::builder().all("http://localhost").no(text.as_str()).build_lossy(), text }
     }
 
     fn contain(&self, url: &Url) -> bool {

@@ -212,7 +212,7 @@ mod tests {
         let entry = encode(&sample(), SLOT);
         testkit::fuzz::fuzz("pack_index", &[[entry, EMPTY, entry].concat()], |bytes| {
             let (mut entries, mut result) = (bytes.to_vec(), Scan::default());
-            for entry in entries.chunks_exact_mut(ENTRY_BYTES) {
+            for entry in entries.as_chunks_mut::<ENTRY_BYTES>().0 {
                 let crc = crc32c::crc32c(&entry[..60]);
                 entry[60..].copy_from_slice(&crc.to_le_bytes());
             }
