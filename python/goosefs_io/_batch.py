@@ -3,13 +3,11 @@
 import errno
 import sys
 from collections.abc import Callable, Iterable, Sequence
-from typing import Literal, NamedTuple, TypeVar
+from typing import Literal, NamedTuple
 
 from ._cluster import Cluster
 from ._links import Resolver, may_be_link
 
-T = TypeVar("T")
-R = TypeVar("R")
 OnError = Literal["raise", "return", "omit"]
 # A call holds its data twice, and copies it with the GIL.
 FILES_PER_CALL = 256
@@ -81,7 +79,7 @@ def _bounds(request: Request) -> tuple[int, int]:
     return request.start or 0, sys.maxsize if request.end is None else request.end
 
 
-def _reopening(call: Callable[[list[T]], list[R]], files: list[T]) -> list[R]:
+def _reopening[T, R](call: Callable[[list[T]], list[R]], files: list[T]) -> list[R]:
     """Repeats the call for files that were replaced during it, which opens their current versions."""
     results = call(files)
     for _ in range(REOPENS_MAX):

@@ -6,12 +6,11 @@ import threading
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import PurePosixPath
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from . import _cancellation
 from ._cluster import Cluster
 
-T = TypeVar("T")
 PARALLEL_FILES = 64
 # The limit of a bulk delete in S3.
 REMOVALS_PER_CALL = 1000
@@ -101,7 +100,7 @@ def remove(cluster: Cluster, paths: list[str], recursive: bool) -> list[OSError]
     return sorted(filter(None, outcomes.values()), key=lambda error: isinstance(error, FileNotFoundError))
 
 
-def run(call: Callable[[T], object], items: Iterable[T], width: int | None = None) -> None:
+def run[T](call: Callable[[T], object], items: Iterable[T], width: int | None = None) -> None:
     """Calls `call` for each item. The first error is raised when the running calls have ended."""
     pending = deque(items)
     errors: list[BaseException] = []

@@ -9,7 +9,7 @@ import shutil
 import warnings
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from fnmatch import fnmatchcase
 from glob import has_magic
 from pathlib import Path
@@ -148,10 +148,10 @@ class GooseFileSystem(AbstractFileSystem):
             return None
 
     def created(self, path: PathLike) -> datetime:
-        return datetime.fromtimestamp(self.info(path)["created"], timezone.utc)
+        return datetime.fromtimestamp(self.info(path)["created"], UTC)
 
     def modified(self, path: PathLike) -> datetime:
-        return datetime.fromtimestamp(self.info(path)["mtime"], timezone.utc)
+        return datetime.fromtimestamp(self.info(path)["mtime"], UTC)
 
     def walk(
         self,

@@ -2,9 +2,7 @@
 
 import itertools
 from collections.abc import Callable
-from typing import TypeVar
 
-T = TypeVar("T")
 # Beyond this many paths, the namespace's freshness applies again.
 PATHS_MAX = 100_000
 
@@ -42,7 +40,7 @@ class Invalidations:
             key = key.rpartition("/")[0]
         return invalidated > refreshed
 
-    def use(self, key: str, call: Callable[[bool], T], refresh: bool = False) -> T:
+    def use[T](self, key: str, call: Callable[[bool], T], refresh: bool = False) -> T:
         """Returns `call(current)`, where `current` says whether it must check the store."""
         if not self.is_due(key):
             return call(refresh)

@@ -6,12 +6,11 @@ import errno
 import functools
 import posixpath
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from ._native import Session
 
-T = TypeVar("T")
 # The limit of Linux.
 LINKS_MAX = 40
 # The target is missing, forbidden, in a loop or outside the cluster.
@@ -59,7 +58,7 @@ class Resolver:
             return link
 
 
-def follow(session: Session, path: str, call: Callable[[str], T]) -> T:
+def follow[T](session: Session, path: str, call: Callable[[str], T]) -> T:
     """Returns `call(path)`. If a link makes that fail, calls it with the resolved path."""
     try:
         return call(path)

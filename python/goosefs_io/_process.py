@@ -9,14 +9,13 @@ import tempfile
 import threading
 from collections.abc import Callable
 from types import ModuleType
-from typing import IO, Generic, TypeVar
+from typing import IO
 
-T = TypeVar("T")
 NATIVE = "goosefs_io._native"
 MFD_CLOEXEC = 1
 
 
-class PerProcess(Generic[T]):
+class PerProcess[T]:
     """A value that each process creates for itself. Unlike a fork hook, this also notices forks by C code."""
 
     def __init__(self, create: Callable[[], T]) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ctypes
 import errno
 import io
 import operator
@@ -10,7 +9,7 @@ import os
 import sys
 import threading
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from fsspec.spec import AbstractBufferedFile
 
@@ -22,7 +21,6 @@ if TYPE_CHECKING:
 
     from ._native import Reader
 
-T = TypeVar("T")
 # Saves native calls for lines and other small reads. The native client does the read-ahead.
 BUFFER_BYTES = 64 << 10
 
@@ -95,9 +93,7 @@ class ReadableFile(io.BufferedIOBase):
             if view.nbytes < BUFFER_BYTES:
                 return super().readinto(view)
             with view.cast("B") as target:
-                # The view keeps the memory in place, and ctypes refuses it unless it is writable.
-                address = ctypes.addressof(ctypes.c_char.from_buffer(target))
-                count = self._call(lambda reader: reader.read_into(self._position, address, len(target)))
+                count = self._call(lambda reader: reader.read_into(self._position, target))
             self._position += count
             return count
 
@@ -150,7 +146,7 @@ class ReadableFile(io.BufferedIOBase):
             self._buffer = (offset, data)
         return self._position - offset, data
 
-    def _call(self, read: Callable[[Reader], T]) -> T:
+    def _call[T](self, read: Callable[[Reader], T]) -> T:
         session = self._cluster.session()
         while True:
             reader = self._readers.get(os.getpid())

@@ -4,16 +4,13 @@ import asyncio
 import contextlib
 import threading
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 
 from . import _cancellation
 from ._filesystem import GooseFileSystem
 from ._paths import PathLike
 
 __all__ = ["AsyncFile", "AsyncFileSystem"]
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 class AsyncFile:
@@ -61,7 +58,7 @@ class AsyncFileSystem:
         return type(self), self.sync.storage_args
 
 
-def _asynchronous(call: Callable[P, T]) -> Callable[P, Coroutine[Any, Any, T]]:
+def _asynchronous[**P, T](call: Callable[P, T]) -> Callable[P, Coroutine[Any, Any, T]]:
     async def run(*args: P.args, **kwargs: P.kwargs) -> T:
         cancellation = threading.Event()
 

@@ -13,7 +13,7 @@ import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from .. import _cancellation, _report
 from .._cluster import Cluster
@@ -23,7 +23,6 @@ from .._report import log
 if TYPE_CHECKING:
     from .._native import Objects, Route
 
-T = TypeVar("T")
 THREADS = 32
 # A failure this soon after a recovery doubles the wait for the next probe.
 RELAPSE_SECONDS = 60
@@ -71,7 +70,7 @@ class Monitor:
         objects = self._available_objects()
         return objects.route(uri, endpoint) if objects else None
 
-    def attempt(self, call: Callable[[Objects], T]) -> T | None:
+    def attempt[T](self, call: Callable[[Objects], T]) -> T | None:
         """Makes a native call with a deadline. Returns None if the caller must use the store."""
         objects = self._available_objects()
         if not objects:
@@ -143,7 +142,7 @@ class Monitor:
         return f"GooseFS at {self._objects.address()}" if self._objects else "GooseFS"
 
 
-def in_thread(call: Callable[..., T], *arguments: Any) -> asyncio.Future[T]:
+def in_thread[T](call: Callable[..., T], *arguments: Any) -> asyncio.Future[T]:
     """Starts a blocking call, so that it does not stop the event loop."""
     loop = asyncio.get_running_loop()
     try:

@@ -7,9 +7,8 @@ import asyncio
 import contextlib
 from collections.abc import Callable, Coroutine, Hashable, Iterator
 from contextvars import ContextVar
-from typing import Any, TypeVar
+from typing import Any
 
-T = TypeVar("T")
 Checks = dict[Hashable, asyncio.Task[Any]]
 
 _of_call: ContextVar[Checks] = ContextVar("goosefs_io_checks")
@@ -26,7 +25,7 @@ def one_call() -> Iterator[None]:
         _of_call.reset(token)
 
 
-async def share(subject: Hashable, check: Callable[[], Coroutine[Any, Any, T]]) -> T:
+async def share[T](subject: Hashable, check: Callable[[], Coroutine[Any, Any, T]]) -> T:
     loop = asyncio.get_running_loop()
     checks = _of_call.get(_unsent)
     key = (loop, subject)
@@ -39,7 +38,7 @@ async def share(subject: Hashable, check: Callable[[], Coroutine[Any, Any, T]]) 
     return result
 
 
-async def _after_ready_tasks(check: Callable[[], Coroutine[Any, Any, T]]) -> T:
+async def _after_ready_tasks[T](check: Callable[[], Coroutine[Any, Any, T]]) -> T:
     # An eager task factory would otherwise send the request at once.
     await asyncio.sleep(0)
     return await check()

@@ -16,14 +16,12 @@ import time
 import traceback
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from launcher import report_failures
 from stores.cluster import Cluster
 from stores.s3 import Bucket, Server
 
-T = TypeVar("T")
-C = TypeVar("C", bound=Cluster)
 CHECKOUT = Path(__file__).parents[3]
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR") or CHECKOUT / "target").absolute()
 REPORTS = TARGET / "reports"
@@ -197,7 +195,7 @@ class Run:
     def remote_store(self, upstream_port: int) -> RemoteStore:
         return self.cleanup.enter_context(contextlib.closing(RemoteStore(upstream_port, self.network)))
 
-    def start(self, cluster: C) -> C:
+    def start[C: Cluster](self, cluster: C) -> C:
         """Starts a cluster that lives as long as the row."""
         self.cleanup.callback(cluster.close)
         cluster.start()
@@ -226,7 +224,7 @@ def disk_bytes(directory: Path) -> int:
     return total
 
 
-def selected_systems(systems: Mapping[str, T]) -> list[T]:
+def selected_systems[T](systems: Mapping[str, T]) -> list[T]:
     """Returns the systems that $GOOSEFS_BENCH_SYSTEMS names, or all of them."""
     known = {name.lower(): system for name, system in systems.items()}
     names = (os.environ.get("GOOSEFS_BENCH_SYSTEMS") or ",".join(known)).lower().split(",")
@@ -235,7 +233,7 @@ def selected_systems(systems: Mapping[str, T]) -> list[T]:
     return [system for name, system in known.items() if name in names]
 
 
-def timed(work: Callable[[], T]) -> tuple[float, T]:
+def timed[T](work: Callable[[], T]) -> tuple[float, T]:
     """Returns the seconds that `work` took, and its result."""
     start = time.perf_counter()
     result = work()

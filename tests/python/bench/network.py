@@ -1,13 +1,11 @@
 """A private network namespace with only loopback, in which `tc` can limit the bandwidth of servers."""
 
 import contextlib
-import ctypes
 import os
 import shutil
 import subprocess
 from collections.abc import Iterator
 
-CLONE_NEWNET = 0x40000000
 LOOPBACK_MTU = 65536
 # Lets a server make up for a late timer, so that the average rate reaches the limit.
 BURST_BYTES = 4 * LOOPBACK_MTU
@@ -18,23 +16,23 @@ ENABLE_LIMITS = "tc qdisc add dev lo root handle 1: htb"
 def private() -> Iterator[None]:
     """Gives this thread and the processes that it starts their own loopback. Raises OSError without root or `ip`."""
     with open("/proc/thread-self/ns/net", "rb") as original:
-        _call_libc("unshare", CLONE_NEWNET)
+        os.unshare(os.CLONE_NEWNET)
         try:
             _run("ip link set lo up")
             yield
         finally:
-            _call_libc("setns", original.fileno(), CLONE_NEWNET)
+            os.setns(original, os.CLONE_NEWNET)
 
 
 @contextlib.contextmanager
 def entered(namespace: str) -> Iterator[None]:
     """Moves this thread and the processes that it starts to the network namespace at the path `namespace`."""
     with open("/proc/thread-self/ns/net", "rb") as original, open(namespace, "rb") as other:
-        _call_libc("setns", other.fileno(), CLONE_NEWNET)
+        os.setns(other, os.CLONE_NEWNET)
         try:
             yield
         finally:
-            _call_libc("setns", original.fileno(), CLONE_NEWNET)
+            os.setns(original, os.CLONE_NEWNET)
 
 
 def why_limits_unavailable() -> str | None:
@@ -60,9 +58,3 @@ class LimitedNetwork:
 
 def _run(command: str) -> None:
     subprocess.run(command.split(), check=True)
-
-
-def _call_libc(function: str, *arguments: int) -> None:
-    # The os module has `unshare` and `setns` only from Python 3.12.
-    if getattr(ctypes.CDLL(None, use_errno=True), function)(*arguments):
-        raise OSError(ctypes.get_errno(), f"{function}: {os.strerror(ctypes.get_errno())}")

@@ -11,7 +11,7 @@ import http.server
 import threading
 import urllib.parse
 import uuid
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from xml.sax.saxutils import escape
 
 from stores.proxy import Handler
@@ -155,7 +155,7 @@ class AcceleratedBucket(http.server.ThreadingHTTPServer):
             if path.is_dir() and key != prefix:
                 xml += document("CommonPrefixes", Prefix=key).decode()
             else:
-                time = datetime.fromtimestamp(path.stat().st_mtime, timezone.utc).strftime("%Y-%m-%dT%H:%M:%S.000Z")
+                time = datetime.fromtimestamp(path.stat().st_mtime, UTC).strftime("%Y-%m-%dT%H:%M:%S.000Z")
                 size = path.stat().st_size if path.is_file() else 0
                 xml += document("Contents", Key=key, Size=size, ETag=etag(path), LastModified=time).decode()
         return f"<ListBucketResult>{xml}</ListBucketResult>".encode()

@@ -10,7 +10,6 @@ import os
 import time
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import TypeVar
 
 from conftest import eventually
 from interruptions.cases import OUTSIDE, Case, Interruption, Outcome, Reaction, next_content
@@ -29,9 +28,6 @@ HEAD_START_SECONDS = 2
 END_SECONDS = 240
 # No event marks the end of a recovery. The leader's longest pause is the 15 s that it leaves a draft to its writer.
 QUIET_SECONDS = 17
-
-Item = TypeVar("Item")
-Result = TypeVar("Result")
 
 
 @dataclasses.dataclass
@@ -242,6 +238,6 @@ def points(steps: list[Step]) -> list[Point]:
     return after + [Point(step, is_executed=False) for step in sorted(steps) if not step.is_read]
 
 
-def in_parallel(function: Callable[[Item], Result], items: Iterable[Item]) -> list[Result]:
+def in_parallel[Item, Result](function: Callable[[Item], Result], items: Iterable[Item]) -> list[Result]:
     with ThreadPoolExecutor(8) as pool:
         return list(pool.map(function, items))

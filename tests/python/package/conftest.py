@@ -67,11 +67,16 @@ def oldest_python():
     return tools.conda(extras.HERE / "requirements/oldest-python.txt") / "python"
 
 
+@pytest.fixture(scope="session")
+def newest_python():
+    return tools.conda(extras.HERE / "requirements/newest-python.txt") / "python"
+
+
 @pytest.fixture(
-    params=[None, *(pytest.param(name, marks=pytest.mark.full) for name in ["oldest_python", "data_python"])]
+    params=[None, *(pytest.param(name, marks=pytest.mark.full) for name in ["oldest_python", "newest_python"])]
 )
 def any_python(request):
-    """This interpreter, Python 3.10 and Python 3.13."""
+    """This interpreter, and the oldest and the newest that the package supports."""
     return request.getfixturevalue(request.param) if request.param else sys.executable
 
 

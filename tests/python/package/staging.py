@@ -7,15 +7,10 @@ import os
 import shutil
 import sys
 import tempfile
+import tomllib
 from pathlib import Path
 
 import extras
-
-if sys.version_info >= (3, 11):
-    import tomllib
-else:
-    # pytest depends on it there.
-    import tomli as tomllib
 
 CHECKOUT = Path(__file__).parents[3]
 

@@ -7,7 +7,6 @@ import contextlib
 import functools
 import os
 import random
-import sys
 import zlib
 
 import pytest
@@ -59,8 +58,6 @@ def mount(cluster, start_mount):
 
 @pytest.fixture
 def package(cluster):
-    if sys.version_info < (3, 11):
-        pytest.skip("goosefs-io needs Python 3.11")
     stage()
     from goosefs_io import GooseFileSystem
 

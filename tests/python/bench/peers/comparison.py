@@ -4,15 +4,12 @@ import contextlib
 import functools
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import TypeVar
 
 from bench import network
 from bench.harness import Run
 from bench.peers.results import OURS, Entry, Result, alternate
 from bench.peers.rows import Row
 from bench.peers.system import LARGE_CACHE, CacheConfig, Client, System
-
-T = TypeVar("T")
 
 
 class Comparison:
@@ -52,7 +49,7 @@ class Comparison:
         return Result(row.title, entries, row.cpu_target)
 
 
-def alternate_peers(
+def alternate_peers[T](
     samplers: Mapping[str, Callable[[], T]], rounds: int, not_run: dict[str, str]
 ) -> dict[str, list[T]]:
     """Like `alternate`, but a peer that fails drops out, and its cause is added to `not_run`."""

@@ -5,11 +5,10 @@ import json
 import statistics
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from bench.peers.warm_up import IDLE_SHARE
 
-T = TypeVar("T")
 OURS = "GooseFS"
 LABELS = {"JuiceFS": "JuiceFS, embedded", "JuiceFS-Redis": "JuiceFS, Redis"}
 # Two medians are within the noise below the first ratio, and below the second if the ranges of their rounds overlap.
@@ -121,7 +120,7 @@ class Result:
         return theirs / ours
 
 
-def alternate(samplers: Mapping[str, Callable[[], T]], rounds: int) -> dict[str, list[T]]:
+def alternate[T](samplers: Mapping[str, Callable[[], T]], rounds: int) -> dict[str, list[T]]:
     """Calls every sampler once per round, and reverses their order after each round."""
     samples: dict[str, list[T]] = {name: [] for name in samplers}
     for number in range(rounds):
