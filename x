@@ -82,7 +82,7 @@ missing_packages() {
     command -v mvn >/dev/null || echo maven
   fi
   [ "$1" != notices ] || command -v python3 >/dev/null || echo python3
-  case $1 in package | test | wheel) python3 -c 'import ensurepip, venv' 2>/dev/null || echo python3-venv ;; esac
+  case $1 in package | wheel) python3 -c 'import ensurepip, venv' 2>/dev/null || echo python3-venv ;; esac
   if [ "$1" = test ]; then
     command -v curl >/dev/null || echo curl
     command -v openssl >/dev/null || echo openssl
@@ -120,7 +120,7 @@ install_packages() {
 }
 
 # The version that the project is tested with. A machine keeps its own Rust if that is at least `wanted_rust`.
-tested_rust=1.95.0
+tested_rust=1.100.1
 
 wanted_rust() { sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml; }
 
@@ -179,7 +179,7 @@ given_toolchain=${RUSTUP_TOOLCHAIN:-}
 # Prints the prefix of the names of a gcc and a g++ whose programs need only glibc 2.28. Fails if it cannot install them.
 portable_compiler() (
   platform=linux-$(uname -m | sed s/x86_64/64/)
-  prefix=$(conda_prefix "gxx_impl_$platform" 12 "sysroot_$platform=2.28") || exit 1
+  prefix=$(conda_prefix "gxx_impl_$platform" 16 "sysroot_$platform=2.28") || exit 1
   # Packaged programs must not search the build cache for libraries.
   sed -i 's/%{!static:-rpath [^}]*}//' "$prefix"/lib/gcc/*/*/specs
   printf '%s\n' "$prefix/bin/$(uname -m)-conda-linux-gnu-"
@@ -275,12 +275,22 @@ prepare_rocksdb() {
 
 # --- Python: the official clients, moto, boto3 ------------------------------------------------------------------------
 
+python_version=$(cat .python-version)
+
+# Prints the path of the Python in .python-version. Installs it from conda-forge unless it is on PATH.
+project_python() {
+  "python$python_version" -c 'import ensurepip, sys; print(sys.executable)' 2>/dev/null && return 0
+  prefix=$(conda_prefix python "$python_version") || die "Python $python_version with venv is needed; put it or micromamba on PATH"
+  printf '%s\n' "$prefix/bin/python"
+}
+
 # Installs the virtual environment $1 on first use, and prints its path. Further arguments are for `pip install`.
+# The variable $interpreter overrides the project's Python.
 python_environment() (
   venv=$cache/$1
   shift
   if [ ! -f "$venv/complete" ]; then
-    python3 -c 'import ensurepip, venv' 2>/dev/null || die "Python 3 with venv is needed; on Debian, install python3-venv"
+    interpreter=${interpreter:-$(project_python)} || exit
     mkdir -p "$cache"
     exec 9>"$venv.lock"
     flock 9
@@ -288,7 +298,7 @@ python_environment() (
   # Another process may have installed it while this one waited for the lock.
   if [ ! -f "$venv/complete" ]; then
     say "installing Python packages into $venv"
-    python3 -m venv --clear "$venv" >&2 || exit
+    "$interpreter" -m venv --clear "$venv" >&2 || exit
     "$venv/bin/python" -I -m pip install --quiet --disable-pip-version-check --no-input --no-compile "$@" </dev/null >&2 ||
       die "pip install $* failed; see the error above"
     touch "$venv/complete"
@@ -299,8 +309,7 @@ python_environment() (
 prepare_python() {
   pins=tests/python/requirements.txt
   [ -f "$pins" ] || return 0
-  python=$(python3 -c 'import sys; print("%d.%d" % sys.version_info[:2])')
-  venv=$(python_environment "python-$python-$(cksum <"$pins" | cut -d' ' -f1)" -r "$pins")
+  venv=$(python_environment "python-$python_version-$(cksum <"$pins" | cut -d' ' -f1)" -r "$pins")
   export GOOSEFS_PYTHON="$venv/bin/python"
 }
 
@@ -390,7 +399,7 @@ prepare() {
 # Installs MkDocs, and prints the Python that has it.
 mkdocs_python() (
   pins=tests/python/requirements/mkdocs.txt
-  venv=$(python_environment "mkdocs-$({ python3 --version; cat "$pins"; } | cksum | cut -d' ' -f1)" -r "$pins") || exit
+  venv=$(python_environment "mkdocs-$python_version-$(cksum <"$pins" | cut -d' ' -f1)" -r "$pins") || exit
   printf '%s\n' "$venv/bin/python"
 )
 
@@ -515,7 +524,7 @@ build_xtask() {
 # Installs the tools for the test command's arguments, and exports their paths.
 prepare_test_tools() {
   if [ "$*" != --quick ]; then
-    install_packages java
+    prepare_java
     prepare_shellcheck
   fi
   prepare_python

@@ -14,7 +14,7 @@ minio       minio         minio-server     2025.01.20
 rclone      rclone        rclone           1.73.3
 redis       redis-server  redis-server     8.8.0
 seaweedfs   weed          seaweedfs        4.18
-shellcheck  shellcheck    shellcheck       0.10.0
+shellcheck  shellcheck    shellcheck       0.11.0
 '
 
 tool_variable() { echo "GOOSEFS_TEST_$1" | LC_ALL=C tr '[:lower:]' '[:upper:]'; }
@@ -34,6 +34,15 @@ prepare_minio() {
   [ -n "$GOOSEFS_TEST_MINIO" ] || say "MinIO is not available; put micromamba or minio on PATH"
 }
 
+# Puts conda-forge's JDK on PATH if the machine's is older than the tests need.
+prepare_java() {
+  version=25
+  install_packages java
+  [ "$(javac -version 2>&1 | sed -n 's/^javac \([0-9]*\).*/\1/p')" -lt $version ] || return 0
+  prefix=$(conda_prefix openjdk $version) || die "the tests need JDK $version; put it or micromamba on PATH"
+  export JAVA_HOME="$prefix/lib/jvm" PATH="$prefix/lib/jvm/bin:$PATH"
+}
+
 prepare_shellcheck() {
   conda_tool shellcheck >/dev/null || install_packages shellcheck
   export_tool shellcheck
@@ -43,7 +52,9 @@ prepare_shellcheck() {
 
 # Installs the programs that build wheels, and prints their directory.
 wheel_tools() (
-  set -- auditwheel==6.8.2 maturin==1.17.1 patchelf==0.19.3.0 wheel==0.48.0
+  # Any Python can build the wheel, so the image's builder needs no conda-forge.
+  interpreter=python3
+  set -- auditwheel==6.8.2 maturin==1.17.3 patchelf==0.19.3.0 wheel==0.48.0
   venv=$(python_environment "wheel-tools-$(echo "$@" | cksum | cut -d' ' -f1)" "$@") || exit
   printf '%s\n' "$venv/bin"
 )
@@ -66,9 +77,9 @@ lock_apt() {
 
 # Installs Azurite from npm, and prints a directory that holds `azurite-blob` and the `node` to run it with.
 install_azurite() (
-  version=3.37.0
+  version=3.38.0
   root=$cache/azurite-$version
-  node=$(conda_prefix nodejs 22) || unavailable "Azurite needs Node.js 22; put micromamba on PATH"
+  node=$(conda_prefix nodejs 26) || unavailable "Azurite needs Node.js 26; put micromamba on PATH"
   exec 9>"$cache/azurite.lock"
   flock 9
   if [ ! -x "$root/node_modules/.bin/node" ]; then
@@ -136,13 +147,6 @@ prepare_tool() {
         unavailable "installing DuckDB needs micromamba on PATH"
       printf '%s\n' "$prefix/bin/python"
       ;;
-    icechunk)
-      # Icechunk 2 needs a later Python than the tests do.
-      prefix=$(conda_prefix python 3.12) || unavailable "installing Icechunk needs micromamba on PATH"
-      pins=tests/python/requirements/icechunk.txt
-      venv=$(PATH=$prefix/bin:$PATH && python_environment "icechunk-$(cksum <"$pins" | cut -d' ' -f1)" -r "$pins") || exit
-      printf '%s\n' "$venv/bin/python"
-      ;;
     actionlint | helm | rclone | seaweedfs)
       command -v "$(conda_tool "$1")" || unavailable "$1 is not installed; put micromamba on PATH, or set $(tool_variable "$1")"
       ;;
@@ -165,7 +169,7 @@ prepare_tool() {
       printf '%s\n' "$RIG_DIR"
       ;;
     csi-provisioner | csi-sanity)
-      command -v micromamba >/dev/null || unavailable "building $1 needs micromamba on PATH"
+      command -v go >/dev/null || unavailable "building $1 needs Go on PATH"
       prepare_machine test
       prepare_python
       PYTHONPATH=tests/python "$GOOSEFS_PYTHON" -m kubernetes.csi_tools "$1" </dev/null
@@ -174,7 +178,7 @@ prepare_tool() {
       unknown=$1
       shift
       die "there is no prerequisite named '$unknown'; choose azurite, chromium, duckdb, fio, helm, kubernetes, prometheus, promtool," \
-        "actionlint, icechunk, wheel-tools, rclone, s3fs, ceph, seaweedfs, csi-provisioner, csi-sanity," "$@"
+        "actionlint, wheel-tools, rclone, s3fs, ceph, seaweedfs, csi-provisioner, csi-sanity," "$@"
       ;;
   esac
 }
@@ -185,7 +189,7 @@ prepare_tool() {
 prepare_juicefs() {
   version=1.4.1
   prefix=$cache/juicefs-$version
-  if [ ! -x "$prefix/juicefs" ] && go=$(command -v go || conda_program go go-nocgo 1.25); then
+  if [ ! -x "$prefix/juicefs" ] && go=$(command -v go); then
     (
       flock 9
       [ ! -x "$prefix/juicefs" ] || exit 0
@@ -197,7 +201,7 @@ prepare_juicefs() {
       # `go install` refuses a module that has replace directives.
       "$go" mod download "$module" && "$go" build -C "$GOPATH/pkg/mod/$module" -tags "$tags" -o "$GOPATH/juicefs" . &&
         mv "$GOPATH/juicefs" "$prefix/juicefs" && rm -rf "$GOPATH"
-    ) 9>"$cache/juicefs.lock" </dev/null >&2 || say "JuiceFS could not be built; it needs Go 1.25 and the Go module proxy"
+    ) 9>"$cache/juicefs.lock" </dev/null >&2 || say "JuiceFS could not be built; it needs Go 1.27 and the Go module proxy"
   fi
   [ ! -x "$prefix/juicefs" ] || export GOOSEFS_TEST_JUICEFS="$prefix/juicefs"
 }

@@ -17,7 +17,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 180
     env:
-      RUSTUP_TOOLCHAIN: 1.95.0
+      RUSTUP_TOOLCHAIN: 1.100.1
     steps:
       - uses: actions/checkout@v7
         with:
@@ -35,7 +35,7 @@ jobs:
       - name: Install the wheels, and run them
         working-directory: ${{ runner.temp }}
         run: |
-          python3 -m venv env
+          micromamba create --yes --prefix "$PWD/env" --override-channels --channel conda-forge python=3.15 pip
           env/bin/pip install packages/*.whl
           env/bin/goosefs version
           env/bin/python -c 'import goosefs_io'

@@ -25,7 +25,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       # The tests mount file systems, create network namespaces and leave orphans for the init process.
       options: --privileged --init
       # A test cannot put an overlay on the container's own overlay file system.
@@ -47,6 +47,10 @@ jobs:
       - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
+      - uses: actions/setup-go@v7
+        with:
+          go-version-file: tests/python/s3/sdks/go/go.mod
+          cache: false
       - uses: actions/cache/restore@v6
         id: restore
         with:

@@ -35,7 +35,7 @@ def image(rig: Rig, name: str) -> str:
 
 def program(name: str) -> Path:
     """Returns the path of a statically linked program."""
-    go = tools.conda(HERE.parent / "s3/sdks/programs.txt") / "go"
+    go = Path(tools.program("go"))
     pins = PROVISIONER_MODULE if name == "csi-provisioner" else MODULES
     return extras.once(pins, lambda directory: _build(go, pins, directory)) / name
 

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+import extras
 from conftest import eventually
-from prerequisites import prepare
 from s3.test_revalidation import DISTURBANCES, await_stale_answers
 from stores.s3 import ACCESS_KEY, REGION, SECRET_KEY, clean_environment
 
@@ -31,7 +31,7 @@ def step(request, start_cluster, connect, bucket):
         "direct": options(bucket.name, f"http://127.0.0.1:{bucket.server.port}", ACCESS_KEY, SECRET_KEY),
         "gateway": options("data", gateway.url, gateway.key_id, gateway.secret),
     }
-    command = [prepare("icechunk"), "-I", DRIVER, json.dumps(storages)]
+    command = [extras.environment("icechunk") / "python", "-I", DRIVER, json.dumps(storages)]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
     with subprocess.Popen(command, env=clean_environment(), **pipes) as driver:
 

@@ -20,7 +20,7 @@ pytestmark = pytest.mark.full
 
 @pytest.fixture(scope="session")
 def programs():
-    """The directory with Go, Node.js and restic."""
+    """The directory with Node.js and restic."""
     return tools.conda(SDKS / "programs.txt")
 
 
@@ -62,10 +62,10 @@ def test_javascript_sdk(programs, run, gateway, bucket, tmp_path):
     assert bucket.contents() == UPLOADED
 
 
-def test_go_sdk_over_https(programs, run, https_gateway, bucket, tmp_path):
+def test_go_sdk_over_https(run, https_gateway, bucket, tmp_path):
     def build(cache):
         settings = ["GOTOOLCHAIN=local", "GOFLAGS=-modcacherw", "CGO_ENABLED=0", f"GOCACHE={cache}/build"]
-        command = [programs / "go", "build", "-C", SDKS / "go", "-buildvcs=false", "-o", tmp_path / "main"]
+        command = [tools.program("go"), "build", "-C", SDKS / "go", "-buildvcs=false", "-o", tmp_path / "main"]
         subprocess.run(["env", "-u", "GOROOT", f"GOPATH={cache}", *settings, *command], check=True)
 
     # Only the dependencies are cached, so that a change of main.go takes effect.
