@@ -8,9 +8,9 @@
   <packaging>pom</packaging>
 
   <properties>
-    <hadoop.version>3.4.1</hadoop.version>
+    <hadoop.version>3.5.0</hadoop.version>
     <hadoop.oldest.version>3.3.0</hadoop.oldest.version>
-    <aws.version>2.24.6</aws.version>
+    <iceberg.version>1.12.0</iceberg.version>
   </properties>
 
   <profiles>
@@ -126,6 +126,26 @@
       </dependencies>
     </profile>
     <profile>
+      <id>hadoop-3.4</id>
+      <dependencies>
+        <dependency>
+          <groupId>org.apache.hadoop</groupId>
+          <artifactId>hadoop-client-api</artifactId>
+          <version>3.4.3</version>
+        </dependency>
+        <dependency>
+          <groupId>org.apache.hadoop</groupId>
+          <artifactId>hadoop-client-runtime</artifactId>
+          <version>3.4.3</version>
+        </dependency>
+        <dependency>
+          <groupId>org.slf4j</groupId>
+          <artifactId>slf4j-reload4j</artifactId>
+          <version>1.7.36</version>
+        </dependency>
+      </dependencies>
+    </profile>
+    <profile>
       <!-- The libraries of S3A before Hadoop 3.4, without the 280 MB bundle of the SDK. -->
       <id>s3a-sdk1</id>
       <dependencies>
@@ -153,17 +173,17 @@
         <dependency>
           <groupId>org.apache.hadoop.thirdparty</groupId>
           <artifactId>hadoop-shaded-guava</artifactId>
-          <version>1.3.0</version>
+          <version>1.6.0</version>
         </dependency>
         <dependency>
           <groupId>org.apache.commons</groupId>
           <artifactId>commons-lang3</artifactId>
-          <version>3.12.0</version>
+          <version>3.22.0</version>
         </dependency>
         <dependency>
           <groupId>commons-io</groupId>
           <artifactId>commons-io</artifactId>
-          <version>2.16.1</version>
+          <version>2.22.0</version>
         </dependency>
         <dependency>
           <groupId>org.slf4j</groupId>
@@ -184,12 +204,12 @@
         <dependency>
           <groupId>io.dropwizard.metrics</groupId>
           <artifactId>metrics-core</artifactId>
-          <version>4.1.12.1</version>
+          <version>4.2.40</version>
         </dependency>
         <dependency>
           <groupId>org.xerial.snappy</groupId>
           <artifactId>snappy-java</artifactId>
-          <version>1.1.10.5</version>
+          <version>1.1.10.12</version>
         </dependency>
       </dependencies>
     </profile>
@@ -217,18 +237,19 @@
         <dependency>
           <groupId>commons-codec</groupId>
           <artifactId>commons-codec</artifactId>
-          <version>1.15</version>
+          <version>1.23.0</version>
           <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions>
         </dependency>
         <dependency>
           <groupId>commons-io</groupId>
           <artifactId>commons-io</artifactId>
-          <version>2.16.1</version>
+          <version>2.22.0</version>
           <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions>
         </dependency>
       </dependencies>
     </profile>
     <profile>
+      <!-- S3A with the AWS libraries that Hadoop ships. -->
       <id>s3a</id>
       <dependencies>
         <dependency>
@@ -240,28 +261,34 @@
         <dependency>
           <groupId>software.amazon.awssdk</groupId>
           <artifactId>bundle</artifactId>
-          <version>${aws.version}</version>
+          <version>2.35.4</version>
+          <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions>
+        </dependency>
+        <dependency>
+          <groupId>software.amazon.s3.analyticsaccelerator</groupId>
+          <artifactId>analyticsaccelerator-s3</artifactId>
+          <version>1.3.1</version>
           <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions>
         </dependency>
         <dependency>
           <groupId>org.apache.commons</groupId>
           <artifactId>commons-lang3</artifactId>
-          <version>3.12.0</version>
+          <version>3.22.0</version>
         </dependency>
         <dependency>
           <groupId>commons-io</groupId>
           <artifactId>commons-io</artifactId>
-          <version>2.16.1</version>
+          <version>2.22.0</version>
         </dependency>
         <dependency>
           <groupId>org.apache.hadoop.thirdparty</groupId>
           <artifactId>hadoop-shaded-guava</artifactId>
-          <version>1.3.0</version>
+          <version>1.6.0</version>
         </dependency>
       </dependencies>
     </profile>
     <profile>
-      <!-- For compiling, which does not need the 558 MB SDK. -->
+      <!-- For compiling, which does not need the large SDK. -->
       <id>s3a-api</id>
       <dependencies>
         <dependency>
@@ -279,7 +306,7 @@
         <dependency>
           <groupId>org.apache.spark</groupId>
           <artifactId>spark-hadoop-cloud_2.13</artifactId>
-          <version>4.0.1</version>
+          <version>4.3.0</version>
           <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions>
         </dependency>
       </dependencies>
@@ -303,7 +330,7 @@
         <dependency>
           <groupId>org.apache.spark</groupId>
           <artifactId>spark-hadoop-cloud_2.12</artifactId>
-          <version>3.5.5</version>
+          <version>3.5.10</version>
           <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions>
         </dependency>
       </dependencies>
@@ -315,61 +342,133 @@
         <dependency>
           <groupId>org.apache.iceberg</groupId>
           <artifactId>iceberg-spark-runtime-3.5_2.12</artifactId>
-          <version>1.10.0</version>
+          <version>${iceberg.version}</version>
           <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions>
         </dependency>
         <dependency>
           <groupId>org.apache.iceberg</groupId>
           <artifactId>iceberg-aws-bundle</artifactId>
-          <version>1.10.0</version>
+          <version>${iceberg.version}</version>
           <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions>
         </dependency>
         <dependency>
           <groupId>io.delta</groupId>
           <artifactId>delta-spark_2.12</artifactId>
-          <version>3.2.1</version>
+          <version>3.3.3</version>
           <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions>
         </dependency>
         <dependency>
           <groupId>io.delta</groupId>
           <artifactId>delta-storage</artifactId>
-          <version>3.2.1</version>
+          <version>3.3.3</version>
           <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions>
         </dependency>
         <dependency>
           <groupId>org.xerial</groupId>
           <artifactId>sqlite-jdbc</artifactId>
-          <version>3.46.1.3</version>
+          <version>3.54.1.0</version>
           <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions>
         </dependency>
       </dependencies>
     </profile>
     <profile>
-      <!-- The same for Spark 4, without Iceberg's AWS SDK, because S3A brings another version of the same classes. -->
-      <id>spark4-tables</id>
+      <!-- S3A and its committers for the Spark in tests/python/requirements/spark41.txt, which has Hadoop 3.4.2. -->
+      <id>spark41-s3a</id>
+      <dependencies>
+        <dependency>
+          <groupId>org.apache.hadoop</groupId>
+          <artifactId>hadoop-aws</artifactId>
+          <version>3.4.2</version>
+          <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions>
+        </dependency>
+        <dependency>
+          <groupId>software.amazon.awssdk</groupId>
+          <artifactId>bundle</artifactId>
+          <version>2.29.52</version>
+          <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions>
+        </dependency>
+        <dependency>
+          <groupId>software.amazon.s3.analyticsaccelerator</groupId>
+          <artifactId>analyticsaccelerator-s3</artifactId>
+          <version>1.3.0</version>
+          <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions>
+        </dependency>
+        <dependency>
+          <groupId>org.apache.spark</groupId>
+          <artifactId>spark-hadoop-cloud_2.13</artifactId>
+          <version>4.1.4</version>
+          <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions>
+        </dependency>
+      </dependencies>
+    </profile>
+    <profile>
+      <!-- Iceberg and Delta Lake, without Iceberg's AWS SDK, because S3A brings another version of the same classes. -->
+      <id>spark41-tables</id>
       <dependencies>
         <dependency>
           <groupId>org.apache.iceberg</groupId>
-          <artifactId>iceberg-spark-runtime-4.0_2.13</artifactId>
-          <version>1.10.0</version>
+          <artifactId>iceberg-spark-runtime-4.1_2.13</artifactId>
+          <version>${iceberg.version}</version>
           <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions>
         </dependency>
         <dependency>
           <groupId>io.delta</groupId>
-          <artifactId>delta-spark_2.13</artifactId>
-          <version>4.0.0</version>
+          <artifactId>delta-spark_4.1_2.13</artifactId>
+          <version>4.4.1</version>
           <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions>
         </dependency>
         <dependency>
           <groupId>io.delta</groupId>
           <artifactId>delta-storage</artifactId>
-          <version>4.0.0</version>
+          <version>4.4.1</version>
+          <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions>
+        </dependency>
+        <dependency>
+          <groupId>io.delta</groupId>
+          <artifactId>delta-kernel-api</artifactId>
+          <version>4.4.1</version>
+          <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions>
+        </dependency>
+        <dependency>
+          <groupId>io.delta</groupId>
+          <artifactId>delta-kernel-defaults</artifactId>
+          <version>4.4.1</version>
           <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions>
         </dependency>
         <dependency>
           <groupId>org.xerial</groupId>
           <artifactId>sqlite-jdbc</artifactId>
-          <version>3.46.1.3</version>
+          <version>3.54.1.0</version>
+          <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions>
+        </dependency>
+      </dependencies>
+    </profile>
+    <profile>
+      <!-- Delta Lake for the latest Spark. Iceberg has no build for it. -->
+      <id>spark-delta</id>
+      <dependencies>
+        <dependency>
+          <groupId>io.delta</groupId>
+          <artifactId>delta-spark_2.13</artifactId>
+          <version>4.5.0</version>
+          <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions>
+        </dependency>
+        <dependency>
+          <groupId>io.delta</groupId>
+          <artifactId>delta-storage</artifactId>
+          <version>4.5.0</version>
+          <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions>
+        </dependency>
+        <dependency>
+          <groupId>io.delta</groupId>
+          <artifactId>delta-kernel-api</artifactId>
+          <version>4.5.0</version>
+          <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions>
+        </dependency>
+        <dependency>
+          <groupId>io.delta</groupId>
+          <artifactId>delta-kernel-defaults</artifactId>
+          <version>4.5.0</version>
           <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions>
         </dependency>
       </dependencies>
@@ -387,7 +486,7 @@
         <dependency>
           <groupId>commons-cli</groupId>
           <artifactId>commons-cli</artifactId>
-          <version>1.5.0</version>
+          <version>1.11.0</version>
         </dependency>
         <dependency>
           <groupId>org.apache.hive</groupId>
@@ -407,12 +506,12 @@
         <dependency>
           <groupId>org.apache.iceberg</groupId>
           <artifactId>iceberg-core</artifactId>
-          <version>1.10.0</version>
+          <version>${iceberg.version}</version>
         </dependency>
         <dependency>
           <groupId>org.apache.iceberg</groupId>
           <artifactId>iceberg-core</artifactId>
-          <version>1.10.0</version>
+          <version>${iceberg.version}</version>
           <classifier>tests</classifier>
           <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions>
         </dependency>
@@ -424,7 +523,7 @@
         <dependency>
           <groupId>org.xerial</groupId>
           <artifactId>sqlite-jdbc</artifactId>
-          <version>3.46.1.3</version>
+          <version>3.54.1.0</version>
           <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions>
         </dependency>
       </dependencies>
@@ -441,7 +540,19 @@
       </dependencies>
     </profile>
     <profile>
+      <!-- The JAR's own tests use JUnit 4, because they also run on Java 8. -->
       <id>test</id>
+      <dependencies>
+        <dependency>
+          <groupId>junit</groupId>
+          <artifactId>junit</artifactId>
+          <version>4.13.2</version>
+        </dependency>
+      </dependencies>
+    </profile>
+    <profile>
+      <!-- Hadoop's contract suites. They call methods that later releases of AssertJ have removed. -->
+      <id>contracts</id>
       <dependencies>
         <dependency>
           <groupId>org.apache.hadoop</groupId>
@@ -451,9 +562,9 @@
           <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions>
         </dependency>
         <dependency>
-          <groupId>junit</groupId>
-          <artifactId>junit</artifactId>
-          <version>4.13.2</version>
+          <groupId>org.junit.platform</groupId>
+          <artifactId>junit-platform-console-standalone</artifactId>
+          <version>6.1.3</version>
         </dependency>
         <dependency>
           <groupId>org.assertj</groupId>
@@ -463,17 +574,17 @@
         <dependency>
           <groupId>org.apache.commons</groupId>
           <artifactId>commons-lang3</artifactId>
-          <version>3.12.0</version>
+          <version>3.22.0</version>
         </dependency>
         <dependency>
           <groupId>commons-cli</groupId>
           <artifactId>commons-cli</artifactId>
-          <version>1.5.0</version>
+          <version>1.11.0</version>
         </dependency>
         <dependency>
           <groupId>org.apache.hadoop.thirdparty</groupId>
           <artifactId>hadoop-shaded-guava</artifactId>
-          <version>1.3.0</version>
+          <version>1.6.0</version>
         </dependency>
       </dependencies>
     </profile>
@@ -501,12 +612,6 @@
           <groupId>org.apache.hadoop</groupId>
           <artifactId>hadoop-minicluster</artifactId>
           <version>${hadoop.version}</version>
-        </dependency>
-        <!-- Maven would choose a version that is too old for Hadoop's jackson-databind. -->
-        <dependency>
-          <groupId>com.fasterxml.jackson.core</groupId>
-          <artifactId>jackson-core</artifactId>
-          <version>2.12.7</version>
         </dependency>
         <dependency>
           <groupId>org.apache.hadoop</groupId>
@@ -537,7 +642,7 @@
         <dependency>
           <groupId>com.puppycrawl.tools</groupId>
           <artifactId>checkstyle</artifactId>
-          <version>10.21.4</version>
+          <version>14.4.0</version>
         </dependency>
       </dependencies>
     </profile>
@@ -553,17 +658,17 @@
         <dependency>
           <groupId>commons-cli</groupId>
           <artifactId>commons-cli</artifactId>
-          <version>1.5.0</version>
+          <version>1.11.0</version>
         </dependency>
         <dependency>
           <groupId>org.apache.commons</groupId>
           <artifactId>commons-lang3</artifactId>
-          <version>3.12.0</version>
+          <version>3.22.0</version>
         </dependency>
         <dependency>
           <groupId>org.apache.hadoop.thirdparty</groupId>
           <artifactId>hadoop-shaded-guava</artifactId>
-          <version>1.3.0</version>
+          <version>1.6.0</version>
         </dependency>
       </dependencies>
     </profile>

@@ -5,7 +5,7 @@ import getpass
 
 import pytest
 
-from engines.driver import LIBRARIES, Driver
+from engines.driver import Driver
 from engines.manual import documented
 from s3.gateway import Endpoint, proxy_process
 from spark.conftest import *  # noqa: F403
@@ -18,7 +18,7 @@ def scheme():
     return "s3a"
 
 
-@pytest.fixture(scope="session", params=LIBRARIES)
+@pytest.fixture(scope="session", params=["spark3", "spark"])
 def version(request):
     return request.param
 

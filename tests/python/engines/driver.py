@@ -1,4 +1,4 @@
-"""A Spark driver of either major version, driven through Py4J because one process cannot import two PySparks."""
+"""A Spark driver of any tested release, driven through Py4J because one process cannot import two PySparks."""
 
 import contextlib
 import importlib.util
@@ -10,9 +10,15 @@ from typing import Any
 import extras
 from spark.gateway import QUICK_START, Py4jServer
 from spark.session import spark_environment
+from stores.jvm import java_of
 
-# Profiles of hadoop/pom.xml.
-LIBRARIES = {"spark3": ("spark3-s3a", "spark3-tables"), "spark4": ("s3a", "spark-cloud", "spark4-tables")}
+# Each release's profiles of hadoop/pom.xml. "spark" is the latest release, and "spark41" the latest that has Iceberg.
+LIBRARIES = {
+    "spark3": ("spark3-s3a", "spark3-tables"),
+    "spark41": ("spark41-s3a", "spark41-tables"),
+    "spark": ("s3a", "spark-cloud", "spark-delta"),
+}
+OLDER_JAVA = {"spark3": 17, "spark41": 21}
 # The tables have a few rows, so more partitions and generated code only cost time.
 SMALL_JOBS = {
     "spark.databricks.delta.snapshotPartitions": "1",
@@ -35,6 +41,8 @@ class Driver(Py4jServer):
             *("--class", "py4j.GatewayServer", "spark-internal"),
         ]
         environment = spark_environment(directory, *LIBRARIES[version]) | {"SPARK_HOME": str(home)}
+        if version in OLDER_JAVA:
+            environment["JAVA_HOME"] = str(Path(java_of(OLDER_JAVA[version])).resolve().parents[1])
         super().__init__(command, directory, environment)
 
     @contextlib.contextmanager
@@ -76,8 +84,8 @@ class Application:
 
 def _install(version: str) -> Path:
     """Installs PySpark for its scripts and JARs, and returns its SPARK_HOME."""
-    if version == "spark3":
-        return next(extras.environment("spark3").parent.glob("lib/*/site-packages/pyspark"))
+    if version != "spark":
+        return next(extras.environment(version).parent.glob("lib/*/site-packages/pyspark"))
     extras.install("spark")
     package = importlib.util.find_spec("pyspark")
     assert package and package.origin

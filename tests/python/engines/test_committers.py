@@ -9,7 +9,7 @@ from engines.manual import documented
 from engines.rows import MORE, ROWS, select, stored_ids
 
 # The Hadoop of Spark 3.5 has no manifest committer.
-pytestmark = [pytest.mark.full, pytest.mark.parametrize("version", ["spark4"], indirect=True)]
+pytestmark = [pytest.mark.full, pytest.mark.parametrize("version", ["spark"], indirect=True)]
 
 TABLE = "gfs:///lake/t"
 # Tasks run in order, so that none outlives a failed job. Each has two attempts.

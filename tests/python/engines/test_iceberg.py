@@ -21,6 +21,7 @@ def catalog(tmp_path):
     return lambda root: database | {f"{CATALOG}.warehouse": f"{root}/warehouse"}
 
 
+@pytest.mark.parametrize("version", ["spark3", "spark41"], indirect=True)
 def test_hadoop_file_io(start_spark, freshness, catalog, root, bucket, cached):
     with start_spark(documented("Iceberg with HadoopFileIO") | catalog(root)) as spark:
         spark.sql(CREATE)

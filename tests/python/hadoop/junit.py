@@ -3,29 +3,30 @@
 import re
 import shutil
 import subprocess
-import sys
-from pathlib import Path
 
 import pytest
 
-import extras
-from stores.jvm import build, classpath, jar
+from stores.jvm import build, classpath, jar, java_of
 from stores.s3 import clean_environment
 
 PACKAGE = "com.qcloud.cos.goosefs.hadoop"
+JUPITER = ["org.junit.platform.console.ConsoleLauncher", "execute", "--disable-banner", "--disable-ansi-colors"]
 
 
-def command(java="java", hadoop="hadoop", libraries=()):
+def command(java=None, hadoop="hadoop", libraries=()):
     if not (shutil.which("javac") and shutil.which("mvn")):
         pytest.skip("needs a JDK and Maven")
     path = f"{jar()}:{build('classes', 'test')}:{classpath(hadoop, 'test', *libraries)}"
-    return [java, "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx512m", "-Xcheck:jni", "-cp", path]
+    return [java_of(java), "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx512m", "-Xcheck:jni", "-cp", path]
 
 
 def run(classes, properties, actions=None, **runtime):
     """Fails unless the test classes pass. They call the functions in `actions` through `Fixture.perform`."""
     arguments = [*command(**runtime), *(f"-Dtest.{name}={value}" for name, value in properties.items())]
-    arguments += ["org.junit.runner.JUnitCore", *(f"{PACKAGE}.{name}" for name in classes)]
+    if "contracts" in runtime.get("libraries", ()):
+        arguments += [*JUPITER, *(f"--select-class={PACKAGE}.{name}" for name in classes)]
+    else:
+        arguments += ["org.junit.runner.JUnitCore", *(f"{PACKAGE}.{name}" for name in classes)]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
     output = ""
     with subprocess.Popen(arguments, env=clean_environment(), errors="replace", **pipes) as process:
@@ -41,7 +42,7 @@ def run(classes, properties, actions=None, **runtime):
             process.kill()
             print(output)
     assert process.returncode == 0
-    assert re.search(r"^OK \([1-9]", output, re.MULTILINE)
+    assert re.search(r"^OK \([1-9]|^\[ +[1-9]\d* tests successful", output, re.MULTILINE)
     assert f"{PACKAGE}.Native." not in "".join(re.findall(r"WARNING in native method.*\n.*", output))
 
 
@@ -51,19 +52,3 @@ def secured_properties(cluster, directory):
     cluster.cli("fs", "chmod", "777", f"/{directory}")
     files = {"store": cluster.store, "ca": cluster.authority / "ca.pem"}
     return {"uri": f"gfs://{cluster.address}/", "directory": f"/{directory}", **files}
-
-
-def java_of(version):
-    """Returns the `java` of this OpenJDK release from conda-forge, which it installs at the first use."""
-    prefix = Path(sys.prefix, "extras", f"openjdk-{version}")
-    with extras.locked(prefix):
-        if (prefix / "complete").exists():
-            return prefix / "bin/java"
-        installer = next(filter(shutil.which, ["micromamba", "mamba", "conda"]), None)
-        if not installer:
-            pytest.skip(f"needs micromamba to install OpenJDK {version}")
-        shutil.rmtree(prefix, ignore_errors=True)
-        flags = ["--yes", "--quiet", "--override-channels", "--channel=conda-forge"]
-        subprocess.run([installer, "create", *flags, "--prefix", prefix, f"openjdk={version}"], check=True)
-        (prefix / "complete").touch()
-    return prefix / "bin/java"

@@ -36,17 +36,17 @@ def run(cluster, classes, directory="/test", **runtime):
 
 
 def test_quick_contract_suites(start_local):
-    run(start_local(), suites(QUICK_CONTRACTS))
+    run(start_local(), suites(QUICK_CONTRACTS), libraries=["contracts"])
 
 
 @pytest.mark.full
 def test_other_contract_suites(start_local):
-    run(start_local(), suites([*OTHER_CONTRACTS, "RootDirectory"]))
+    run(start_local(), suites([*OTHER_CONTRACTS, "RootDirectory"]), libraries=["contracts"])
 
 
 @pytest.mark.full
 def test_contract_suites_on_a_bucket(cluster):
-    run(cluster, suites(QUICK_CONTRACTS + OTHER_CONTRACTS), "/data/test")
+    run(cluster, suites(QUICK_CONTRACTS + OTHER_CONTRACTS), "/data/test", libraries=["contracts"])
 
 
 def test_gfs_ofs_and_jvm_safety(start_local):
@@ -66,21 +66,21 @@ def test_outside_writers_and_restarts(start_local):
 
 
 @pytest.mark.full
-@pytest.mark.parametrize(("java", "hadoop"), [("8.0.412", "hadoop-oldest"), ("21.0.6", "hadoop")])
-def test_oldest_and_newest_runtime(java, hadoop, start_local):
-    run(start_local(), [*OWN_TESTS, "AppendTest"], java=junit.java_of(java), hadoop=hadoop)
+@pytest.mark.parametrize(("java", "hadoop"), [(8, "hadoop-oldest"), (21, "hadoop-3.4")])
+def test_older_runtimes(java, hadoop, start_local):
+    run(start_local(), [*OWN_TESTS, "AppendTest"], java=java, hadoop=hadoop)
 
 
 @pytest.mark.full
 def test_contract_suites_of_hadoop_2(start_local):
     newer = {"Unbuffer", "VectoredRead", "ContentSummary"}
     contracts = [name for name in [*QUICK_CONTRACTS, *OTHER_CONTRACTS, "RootDirectory"] if name not in newer]
-    run(start_local(), suites(contracts), java=junit.java_of("8.0.412"), hadoop="hadoop-2.10")
+    run(start_local(), suites(contracts), java=8, hadoop="hadoop-2.10")
 
 
 @pytest.mark.full
 def test_reflection_before_first_use():
-    junit.run(["ReflectionTest"], {}, hadoop="hadoop-3.3.1", libraries=["s3a-sdk1"])
+    junit.run(["ReflectionTest"], {}, java=17, hadoop="hadoop-3.3.1", libraries=["s3a-sdk1"])
 
 
 @pytest.mark.full

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.full
 RULE_CASES = Path(__file__).parents[3] / "crates/common/kerberos/src/rules/cases.txt"
 
 
-@pytest.mark.parametrize(("java", "hadoop"), [(None, "hadoop"), ("8.0.412", "hadoop-oldest"), ("21.0.6", "hadoop")])
+@pytest.mark.parametrize(("java", "hadoop"), [(None, "hadoop"), (8, "hadoop-oldest"), (21, "hadoop-3.4")])
 def test_the_jar(kerberized, kdc, java, hadoop, tmp_path):
     for principal in ["ann", "bob", "hive", "rm/first", "rm/second"]:
         kdc.keytab(principal)
@@ -34,14 +34,14 @@ def test_the_jar(kerberized, kdc, java, hadoop, tmp_path):
         "restart": kerberized.restart,
     }
     properties = {"realm": kdc.directory, "rules": RULE_CASES, **junit.secured_properties(kerberized, tmp_path.name)}
-    junit.run(["KerberosTest"], properties, actions, java=junit.java_of(java) if java else "java", hadoop=hadoop)
+    junit.run(["KerberosTest"], properties, actions, java=java, hadoop=hadoop)
 
 
 @pytest.mark.parametrize("hadoop", ["hadoop-2.10", "hadoop-3.2"])
 def test_tokens_on_old_releases(kerberized, kdc, hadoop, tmp_path):
     kdc.keytab("ann")
     properties = {"realm": kdc.directory, **junit.secured_properties(kerberized, tmp_path.name)}
-    junit.run(["JobTokensTest"], properties, java=junit.java_of("8.0.412"), hadoop=hadoop)
+    junit.run(["JobTokensTest"], properties, java=8, hadoop=hadoop)
 
 
 def test_dtutil_writes_a_token_that_logs_in(kerberized, kdc, tmp_path, monkeypatch):

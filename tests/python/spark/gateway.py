@@ -10,7 +10,7 @@ from py4j.java_gateway import GatewayParameters, JavaGateway, find_jar_path
 
 import extras
 from spark.connectors import PACKAGE
-from stores.jvm import classpath, jar
+from stores.jvm import classpath, jar, java_of
 from stores.s3 import clean_environment
 
 HERE = Path(__file__).parent
@@ -54,14 +54,16 @@ class Jvm(Py4jServer):
         options: Iterable[str] = QUICK_START,
         own_jar: Path | None = None,
         hadoop: str = "hadoop",
+        java: int | None = None,
     ) -> None:
         self.site_file = directory / "goosefs-site.properties"
         self.site_file.touch()
         libraries, api = classpath(hadoop, *schemes), classpath("hadoop")
         source = HERE / "Reads.java"
-        reads = extras.once(source, lambda out: subprocess.check_call(["javac", "-cp", api, "-d", out, source]))
+        javac = ["javac", "--release=17", "-cp", api]  # Older Hadoop releases run on Java 17.
+        reads = extras.once(source, lambda out: subprocess.check_call([*javac, "-d", out, source]))
         path = f"{HERE}:{reads}:{own_jar or jar()}:{libraries}:{find_jar_path()}"
-        command = ["java", *options, "-cp", path, "py4j.GatewayServer"]
+        command = [java_of(java), *options, "-cp", path, "py4j.GatewayServer"]
         environment = clean_environment() | {"GOOSEFS_CONF_DIR": str(directory)}
         super().__init__(command, directory, environment)
         self._scratch = {"hadoop.tmp.dir": directory, "fs.cosn.tmp.dir": directory}

@@ -17,7 +17,7 @@ OLD_RELEASES = ["hadoop-2.10", "hadoop-3.2"]
 
 @pytest.fixture
 def jvm(hadoop, tmp_path):
-    with contextlib.closing(Jvm(tmp_path, ["s3a-sdk1", "cosn"], hadoop=hadoop)) as jvm:
+    with contextlib.closing(Jvm(tmp_path, ["s3a-sdk1", "cosn"], hadoop=hadoop, java=17)) as jvm:
         yield jvm
         print(jvm.log()[-4000:])
 

@@ -55,7 +55,7 @@ def gateway(cluster):
 @pytest.fixture(scope="session")
 def driver(tmp_path_factory):
     """Spark 4, because Delta 3.2 adds the JVM's own commits to its S3 listings even after they were deleted."""
-    with contextlib.closing(Driver(tmp_path_factory.mktemp("spark"), "spark4")) as driver:
+    with contextlib.closing(Driver(tmp_path_factory.mktemp("spark"), "spark")) as driver:
         yield driver
 
 

@@ -72,7 +72,7 @@ def spark(tmp_path_factory, cluster, bucket, proxy, metastore, rest_catalog):
         "spark.hadoop.iceberg.engine.hive.lock-enabled": "false",
     }
     with (
-        contextlib.closing(Driver(tmp_path_factory.mktemp("spark"), "spark4")) as driver,
+        contextlib.closing(Driver(tmp_path_factory.mktemp("spark"), "spark41")) as driver,
         driver.application(settings) as spark,
     ):
         spark.sql("CREATE DATABASE sales")
