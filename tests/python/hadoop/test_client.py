@@ -10,11 +10,12 @@ from hadoop import junit
 
 QUICK_CONTRACTS = ["Create", "Append", "Open", "Rename", "Delete", "Unbuffer"]
 OTHER_CONTRACTS = ["Seek", "Mkdir", "GetFileStatus", "SetTimes", "VectoredRead", "ContentSummary"]
+RECENT_CONTRACTS = {"Unbuffer", "VectoredRead", "ContentSummary"}
 OWN_TESTS = ["FileSystemTest", "OpenFilesTest", "NamespacesTest", "SafetyTest", "PathSetTest", "OfsTest", "AclTest"]
 
 
 def suites(contracts):
-    return [f"Contracts${name}Suite" for name in contracts]
+    return [f"{'Recent' if name in RECENT_CONTRACTS else ''}Contracts${name}Suite" for name in contracts]
 
 
 def run(cluster, classes, directory="/test", **runtime):
@@ -73,8 +74,7 @@ def test_older_runtimes(java, hadoop, start_local):
 
 @pytest.mark.full
 def test_contract_suites_of_hadoop_2(start_local):
-    newer = {"Unbuffer", "VectoredRead", "ContentSummary"}
-    contracts = [name for name in [*QUICK_CONTRACTS, *OTHER_CONTRACTS, "RootDirectory"] if name not in newer]
+    contracts = [name for name in [*QUICK_CONTRACTS, *OTHER_CONTRACTS, "RootDirectory"] if name not in RECENT_CONTRACTS]
     run(start_local(), suites(contracts), java=8, hadoop="hadoop-2.10")
 
 

@@ -5,7 +5,6 @@ import org.apache.hadoop.conf.Configuration;
 import org.apache.hadoop.fs.Path;
 import org.apache.hadoop.fs.contract.AbstractBondedFSContract;
 import org.apache.hadoop.fs.contract.AbstractContractAppendTest;
-import org.apache.hadoop.fs.contract.AbstractContractContentSummaryTest;
 import org.apache.hadoop.fs.contract.AbstractContractCreateTest;
 import org.apache.hadoop.fs.contract.AbstractContractDeleteTest;
 import org.apache.hadoop.fs.contract.AbstractContractGetFileStatusTest;
@@ -15,8 +14,6 @@ import org.apache.hadoop.fs.contract.AbstractContractRenameTest;
 import org.apache.hadoop.fs.contract.AbstractContractRootDirectoryTest;
 import org.apache.hadoop.fs.contract.AbstractContractSeekTest;
 import org.apache.hadoop.fs.contract.AbstractContractSetTimesTest;
-import org.apache.hadoop.fs.contract.AbstractContractUnbufferTest;
-import org.apache.hadoop.fs.contract.AbstractContractVectoredReadTest;
 import org.apache.hadoop.fs.contract.AbstractFSContract;
 import org.apache.hadoop.fs.contract.ContractOptions;
 
@@ -24,7 +21,7 @@ import org.apache.hadoop.fs.contract.ContractOptions;
 public final class Contracts {
   private Contracts() {}
 
-  private static final class Contract extends AbstractBondedFSContract implements ContractOptions {
+  static final class Contract extends AbstractBondedFSContract implements ContractOptions {
     private static final String[] OPTIONS = {
         CREATE_VISIBILITY_DELAYED, IS_CASE_SENSITIVE, REJECTS_SEEK_PAST_EOF, RENAME_RETURNS_FALSE_IF_DEST_EXISTS,
         RENAME_RETURNS_FALSE_IF_SOURCE_MISSING, SUPPORTS_APPEND, SUPPORTS_BLOCK_LOCALITY, SUPPORTS_GETFILESTATUS,
@@ -113,31 +110,6 @@ public final class Contracts {
   }
 
   public static class SetTimesSuite extends AbstractContractSetTimesTest {
-    @Override
-    protected AbstractFSContract createContract(Configuration conf) {
-      return new Contract(conf);
-    }
-  }
-
-  public static class UnbufferSuite extends AbstractContractUnbufferTest {
-    @Override
-    protected AbstractFSContract createContract(Configuration conf) {
-      return new Contract(conf);
-    }
-  }
-
-  public static class VectoredReadSuite extends AbstractContractVectoredReadTest {
-    public VectoredReadSuite(String bufferType) {
-      super(bufferType);
-    }
-
-    @Override
-    protected AbstractFSContract createContract(Configuration conf) {
-      return new Contract(conf);
-    }
-  }
-
-  public static class ContentSummarySuite extends AbstractContractContentSummaryTest {
     @Override
     protected AbstractFSContract createContract(Configuration conf) {
       return new Contract(conf);
