@@ -13,10 +13,14 @@ pytestmark = pytest.mark.full
 
 COMMITTER = "spark.hadoop.fs.s3a.committer.name"
 S3A_COMMITTERS = ["directory", "partitioned", "magic"]
+# From 4.1 on, Spark chooses the magic committer if it finds spark-hadoop-cloud.
+DEFAULT_ON_S3A = {"spark3": None, "spark": "magic"}
 
 
 @pytest.mark.parametrize("committer", ["default", *S3A_COMMITTERS])
-def test_readers_on_the_other_route_see_each_commit(start_spark, committer, route, root, other_root, bucket, cached):
+def test_readers_on_the_other_route_see_each_commit(
+    start_spark, version, committer, route, root, other_root, bucket, cached
+):
     settings = documented("S3A committers") | {COMMITTER: committer} if committer in S3A_COMMITTERS else {}
     with start_spark(settings) as spark:
         for mode, rows, expected in [("append", ROWS, ROWS), ("append", MORE, ROWS + MORE), ("overwrite", MORE, MORE)]:
@@ -28,7 +32,8 @@ def test_readers_on_the_other_route_see_each_commit(start_spark, committer, rout
 
     # Only S3A's committers write a summary. On gfs://, their settings leave the default committer in use.
     summary = json.loads(bucket.get("t/_SUCCESS") or "{}")
-    assert summary.get("committer") == (committer if settings and route == "s3a" else None)
+    on_s3a = committer if settings else DEFAULT_ON_S3A[version]
+    assert summary.get("committer") == (on_s3a if route == "s3a" else None)
     assert [key for key in bucket.contents() if not key.startswith("t/day=")] == ["t/_SUCCESS"]
     assert bucket.open_uploads() == []
 

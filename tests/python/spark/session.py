@@ -42,6 +42,8 @@ def spark_session(directory: Path, settings: Mapping[str, str], java_options: It
         "spark.driver.extraJavaOptions": " ".join(options),
         "spark.executor.extraJavaOptions": " ".join(options),
         "spark.hadoop.fs.cosn.tmp.dir": str(directory),
+        # With spark-hadoop-cloud on its class path, Spark would choose the magic committer.
+        "spark.hadoop.fs.s3a.committer.name": "file",
         "spark.hadoop.hadoop.tmp.dir": str(directory),
         "spark.sql.shuffle.partitions": "2",
         "spark.sql.warehouse.dir": str(directory / "warehouse"),

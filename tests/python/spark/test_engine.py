@@ -1,4 +1,4 @@
-"""Spark SQL with its default committer and those of S3A. pyarrow checks the output directly in the bucket."""
+"""Spark SQL with Hadoop's file committer and those of S3A. pyarrow checks the output directly in the bucket."""
 
 import io
 import urllib.parse

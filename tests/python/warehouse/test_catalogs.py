@@ -63,6 +63,8 @@ def spark(tmp_path_factory, cluster, bucket, proxy, metastore, rest_catalog):
     settings |= documented("Spark", {"master1:9200": cluster.address}) | catalogs.hive_settings(metastore)
     settings |= {
         "spark.sql.extensions": ",".join(lines["spark.sql.extensions"] for lines in formats),
+        # The magic committer cannot write to a partition outside its table's directory.
+        "spark.hadoop.fs.s3a.committer.name": "file",
         "spark.sql.warehouse.dir": f"s3a://{bucket.name}/hive",
         "spark.sql.catalog.ice.type": "rest",
         "spark.sql.catalog.ice.uri": rest_catalog,
