@@ -175,7 +175,8 @@ def test_hadoop_and_the_master_count_the_bytes(job, servers, bucket, scheme):
     def bytes_read():
         # Hadoop-COS counts in an inner file system, so add up all classes, as Spark and MapReduce do.
         everything = job.java.org.apache.hadoop.fs.FileSystem.getAllStatistics()
-        return sum(each.getBytesRead() for each in everything.toArray() if each.getScheme() == scheme)
+        # A class keeps the scheme of its first use in the shared JVM.
+        return sum(each.getBytesRead() for each in everything.toArray() if each.getScheme() in (scheme, "s3", "s3n"))
 
     before = bytes_read()
     with counting(job.java) as counted:

@@ -56,6 +56,20 @@ def test_a_known_file_needs_no_store_request(job, start_job, direct, behind):
     assert direct.requests() == behind.requests() == []
 
 
+def test_schema_inference_needs_no_store_request(job, bucket, direct):
+    def read(length):
+        """Opens the file as Spark does, with a status that has only a length."""
+        status = job.java.org.apache.hadoop.fs.FileStatus(length, False, 0, 0, 0, job.path(KEY))
+        with contextlib.closing(job.fs.openFile(job.path(KEY)).withFileStatus(status).build().get()) as stream:
+            return stream.readAllBytes()
+
+    direct.clear()
+    assert read(len(OLD)) == OLD
+    assert direct.requests() == []
+    bucket.put(KEY, b"another length")
+    assert read(len(b"another length")) == b"another length"
+
+
 @pytest.mark.parametrize("freshness", ["100ms", "never"])
 def test_a_known_file_is_read_while_the_store_is_down(job, direct, behind):
     with direct.refuse(), behind.hold():

@@ -452,7 +452,7 @@ final class Accelerator {
   /** Returns null unless the master may choose the version, and has the one that the caller expects. */
   private CacheSource openKnown(Path path, FileStatus given) throws IOException {
     CacheSource cache = known.open(qualify(path), statistics.get());
-    if (cache != null && given != null && !cache.version.matches(given)) {
+    if (cache != null && given != null && !cache.version.satisfies(given)) {
       cache.close();
       return null;
     }

@@ -51,6 +51,11 @@ final class Version {
     return length == other.length && (tag.equals(other.tag) || isSameTime);
   }
 
+  /** Also accepts a status that has only a length, which Spark builds to infer a Parquet schema. */
+  boolean satisfies(FileStatus given) {
+    return matches(given) || length == given.getLen() && given.getModificationTime() == 0 && !of(given).hasEtag();
+  }
+
   private static long wholeSeconds(long timeMs) {
     return timeMs - timeMs % 1000;
   }
