@@ -34,7 +34,7 @@ def java_of(release: int | None) -> str:
     prefix = Path(sys.prefix, "extras", f"openjdk-{version}")
     with extras.locked(prefix):
         if not (prefix / "complete").exists():
-            installer = next(filter(shutil.which, ["micromamba", "mamba", "conda"]), None)
+            installer = next(filter(shutil.which, ["micromamba", "mamba", "conda"]), "")
             if not installer:
                 pytest.skip(f"needs micromamba to install OpenJDK {version}")
             shutil.rmtree(prefix, ignore_errors=True)
