@@ -89,6 +89,8 @@ def test_content_headers_and_metadata_are_text(gateway):
     assert gateway.request("PUT", "/data/k", b"1", headers).status == 200
     returned = gateway.request("HEAD", "/data/k").headers
     assert {name: returned[name].encode("latin-1").decode() for name in headers} == headers
+    overridden = gateway.request("GET", "/data/k?response-content-disposition=%C3%BC").headers
+    assert overridden["Content-Disposition"].encode("latin-1").decode() == "ü"
 
 
 def test_reads_ignore_what_they_cannot_parse_unless_it_is_a_guard(gateway, bucket):

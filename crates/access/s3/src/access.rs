@@ -86,22 +86,33 @@ fn xml_length(headers: &HeaderMap) -> S3Result<u64> {
     Ok(length)
 }
 
-/// Requires that a verified signature is the request's only one, and that it expires.
+/// Requires that a verified signature expires and covers every `x-amz-*` header. Otherwise the holder of a presigned
+/// upload URL could add `x-amz-copy-source` and read other objects.
 pub(crate) fn check_signature_scope(headers: &HeaderMap, uri: &Uri) -> S3Result<()> {
     let presigned = (parameter(uri, "Signature"), parameter(uri, "X-Amz-Signature"));
-    match (headers.get("authorization"), presigned) {
+    let signed = match (headers.get("authorization"), presigned) {
+        // Signature Version 2 covers all `x-amz-*` headers. It is boto3's default for presigned URLs.
         (None, (Some(_), None)) => {
             // `s3s` leaves a repeated subresource out of the signature, but still routes by it.
             let mut names = std::collections::HashSet::new();
             if let Some((name, _)) = parameters(uri).find(|(name, _)| !names.insert(name.clone())) {
                 return Err(s3_error!(InvalidArgument, "the query parameter {name:?} is repeated"));
             }
-            check_expiry(uri, "Expires", rpc::SystemClock.unix().0 / 1000 + CLOCK_SKEW_SECONDS)
+            return check_expiry(uri, "Expires", rpc::SystemClock.unix().0 / 1000 + CLOCK_SKEW_SECONDS);
         }
-        (None, (None, Some(_))) => check_expiry(uri, "X-Amz-Expires", 0),
-        (Some(authorization), (None, None)) if authorization.as_bytes().starts_with(b"AWS4-HMAC-SHA256") => Ok(()),
-        (Some(_), (None, None)) => Err(s3_error!(InvalidRequest, "sign the request with AWS4-HMAC-SHA256")),
-        _ => Err(s3_error!(InvalidArgument, "a request must have only one signature")),
+        (None, (None, Some(_))) => {
+            check_expiry(uri, "X-Amz-Expires", 0)?;
+            parameter(uri, "X-Amz-SignedHeaders")
+        }
+        (Some(authorization), (None, None)) => authorization.to_str().ok().and_then(signed_headers).map(Into::into),
+        _ => return Err(s3_error!(InvalidArgument, "a request must have only one signature")),
+    };
+    let signed = signed.ok_or_else(|| s3_error!(InvalidRequest, "sign the request with AWS4-HMAC-SHA256"))?;
+    let must_be_signed = |name: &&str| name.starts_with("x-amz-") && *name != "x-amz-content-sha256";
+    let mut names = headers.keys().map(|name| name.as_str()).filter(must_be_signed);
+    match names.find(|name| !signed.split(';').any(|signed| signed == *name)) {
+        Some(name) => Err(s3_error!(AccessDenied, "the header {name} is not covered by the signature")),
+        None => Ok(()),
     }
 }
 
@@ -118,6 +129,10 @@ pub(crate) fn signing_key(secret: &str, scope: &str) -> hmac::Key {
     let key = |bytes: &[u8]| hmac::Key::new(hmac::HMAC_SHA256, bytes);
     let derive = |parent: hmac::Key, part: &str| key(hmac::sign(&parent, part.as_bytes()).as_ref());
     scope.split('/').fold(key(format!("AWS4{secret}").as_bytes()), derive)
+}
+
+fn signed_headers(authorization: &str) -> Option<&str> {
+    authorization.strip_prefix("AWS4-HMAC-SHA256")?.split_once("SignedHeaders=")?.1.split(',').next()
 }
 
 #[cfg(test)]

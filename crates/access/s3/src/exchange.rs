@@ -195,7 +195,7 @@ impl Exchange {
 
     /// Sets a header of the response. Skips stored text that HTTP cannot carry, such as a line break.
     pub fn set_header(&self, name: &str, value: &str) {
-        if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::try_from(value)) {
+        if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::from_bytes(value.as_bytes())) {
             self.state.lock().response_headers.insert(name, value);
         }
     }

@@ -39,7 +39,7 @@ pub fn check_headers(headers: &BTreeMap<String, String>) -> Result<(), String> {
             ));
         }
         // S3 requires metadata to be signed, and only ASCII can be.
-        if HeaderValue::try_from(value).is_err() || (metadata_name.is_some() && !value.is_ascii()) {
+        if HeaderValue::from_bytes(value.as_bytes()).is_err() || (metadata_name.is_some() && !value.is_ascii()) {
             return Err(format!("the value of header {name} is not printable ASCII; encode it as in RFC 2047"));
         }
         metadata_bytes += metadata_name.map_or(0, |name| name.len() + value.len());

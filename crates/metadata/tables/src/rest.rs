@@ -192,7 +192,7 @@ impl RestCatalog {
     fn with_headers(&self, mut request: RequestBuilder) -> RequestBuilder {
         for (option, value) in &self.options {
             if let Some(name) = option.strip_prefix("header.") {
-                request = request.header(name, value);
+                request = request.header(name, value.as_bytes());
             }
         }
         request

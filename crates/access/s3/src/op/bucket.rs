@@ -39,7 +39,6 @@ pub(super) async fn list_buckets(call: &Call, input: dto::ListBucketsInput) -> S
         found.clear();
     }
     let describe = |(name, created)| dto::Bucket {
-        bucket_arn: None,
         name: Some(name),
         creation_date: Some(object::timestamp(created)),
         bucket_region: Some(region.clone()),
@@ -89,7 +88,7 @@ pub(super) async fn create_bucket(call: &Call, input: dto::CreateBucketInput) ->
         Err(error) if error.reason() == Reason::AlreadyExists => return Err(s3_error!(BucketAlreadyExists, "{error}")),
         Err(error) => return Err(to_s3(error)),
     }
-    Ok(dto::CreateBucketOutput { location: Some(path.to_string()), bucket_arn: None })
+    Ok(dto::CreateBucketOutput { location: Some(path.to_string()) })
 }
 
 async fn warn_about(call: &Call, directory: &GfsPath) {

@@ -162,7 +162,7 @@ fn overrides(call: &Call) -> S3Result<Vec<(String, String)>> {
         let Some(name) = parameter.strip_prefix("response-").filter(|name| CONTENT_HEADERS.contains(name)) else {
             continue;
         };
-        if call.is_anonymous || HeaderValue::from_str(&value).is_err() {
+        if call.is_anonymous || HeaderValue::from_bytes(value.as_bytes()).is_err() {
             return Err(s3_error!(InvalidRequest, "{parameter} needs a signed request and a valid header value"));
         }
         overrides.push((name.to_owned(), value.into_owned()));

@@ -176,20 +176,11 @@ impl Handler {
 /// Configures what both passes through `s3s` need. The second has no signature to verify, but `s3s` calls the access
 /// check only if it has a source of keys.
 fn service_builder(shared: &Arc<Shared>) -> S3ServiceBuilder {
-    let mut config = S3Config::default();
-    config.xml_max_body_size = XML_BYTES_MAX;
-    // Version 2 is boto3's default for presigned URLs.
-    config.enable_sig_v2 = true;
-    // The gateway has its own limits and errors for these. Every upload is the body of a custom route in the first pass.
-    config.custom_route_max_body_size = None;
-    config.put_object_max_size = None;
-    config.presigned_url_max_expires_secs = u32::MAX;
-    config.normalize_content_length = false;
-    // S3 ignores the parameter `x-id`, so it must not choose the operation.
-    config.operation_id_routing = false;
+    let mut limits = S3Config::default();
+    limits.xml_max_body_size = XML_BYTES_MAX;
     let access = Access(shared.clone());
     let mut service = S3ServiceBuilder::new(Operations(shared.clone()));
-    service.set_config(Arc::new(StaticConfigProvider::new(Arc::new(config))));
+    service.set_config(Arc::new(StaticConfigProvider::new(Arc::new(limits))));
     service.set_host(access.clone());
     service.set_validation(access.clone());
     service.set_auth(access);

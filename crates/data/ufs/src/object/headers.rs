@@ -17,7 +17,7 @@ pub(super) fn to_request(headers: &BTreeMap<String, String>, provider: &Provider
             None if name == TAGS_HEADER => provider.header("tagging"),
             None => HeaderName::try_from(name).expect("the name was checked"),
         };
-        (name, HeaderValue::try_from(value.trim()).expect("the value was checked"))
+        (name, HeaderValue::from_bytes(value.trim().as_bytes()).expect("the value was checked"))
     };
     Ok(headers.iter().map(translate).collect())
 }

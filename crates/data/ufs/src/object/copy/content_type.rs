@@ -47,6 +47,6 @@ impl CopyJob<'_> {
         // A copy that replaces the headers loses these on some stores.
         let has_more =
             self.reports_tags() || !bucket.vendor_headers(&self.source, &["meta-", "missing-meta"]).is_empty();
-        HeaderValue::from_str(wanted).ok().filter(|_| can_replace && !has_type && !has_more)
+        HeaderValue::from_bytes(wanted.as_bytes()).ok().filter(|_| can_replace && !has_type && !has_more)
     }
 }
