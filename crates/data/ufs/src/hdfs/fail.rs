@@ -12,7 +12,8 @@ const NO_DATANODE: &str = "could only be written to";
 pub(super) fn failure_of(error: HdfsError) -> Failure {
     let detail = first_line(&error.to_string());
     match error {
-        HdfsError::FileNotFound(_) => Failure::NotFound,
+        HdfsError::FileNotFound(message) => classify_exception("FileNotFoundException", &message),
+        HdfsError::PermissionDenied(message) => classify_exception("AccessControlException", &message),
         HdfsError::AlreadyExists(message) if is_not_directory(&first_line(&message)) => Failure::NotDirectory,
         HdfsError::AlreadyExists(_) => Failure::AlreadyExists,
         HdfsError::IsADirectoryError(_) => Failure::IsDirectory,
@@ -51,6 +52,11 @@ fn classify_exception(class: &str, message: &str) -> Failure {
     match name {
         "ParentNotDirectoryException" => Failure::NotDirectory,
         "AccessControlException" if is_not_directory(&line) => Failure::NotDirectory,
+        "AccessControlException" if line.starts_with("SIMPLE authentication is not enabled") => {
+            Failure::BadCredential {
+                words: "the NameNode requires Kerberos; set hadoop.security.authentication".into(),
+            }
+        }
         "FileNotFoundException" if line.starts_with("Path is not a file") => Failure::IsDirectory,
         "FileNotFoundException" => Failure::NotFound,
         "PathIsNotEmptyDirectoryException" => Failure::NotEmpty,
@@ -94,6 +100,15 @@ mod tests {
         assert_eq!(classify_exception(denied, "/a/f (is not a directory)\n\tat org.apache"), Failure::NotDirectory);
         assert!(matches!(classify_exception("x.DSQuotaExceededException", ""), Failure::Full { .. }));
         assert!(matches!(classify_exception("x.SecretManager$InvalidToken", ""), Failure::BadCredential { .. }));
+    }
+
+    #[test]
+    fn exceptions_that_the_library_has_converted_keep_their_cause() {
+        let denied = |message: &str| failure_of(HdfsError::PermissionDenied(message.into()));
+        assert!(matches!(denied("Permission denied: user=ann"), Failure::Refused { .. }));
+        assert_eq!(denied("/a/f (is not a directory)"), Failure::NotDirectory);
+        assert!(matches!(denied("SIMPLE authentication is not enabled."), Failure::BadCredential { .. }));
+        assert_eq!(failure_of(HdfsError::FileNotFound("Path is not a file: /a".into())), Failure::IsDirectory);
     }
 
     #[test]
