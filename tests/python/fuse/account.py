@@ -1,6 +1,7 @@
 """A new user of `goosefs mount`, who has an empty home directory and the test store's keys."""
 
 import contextlib
+import ctypes
 import dataclasses
 import os
 import re
@@ -15,6 +16,16 @@ from fuse.mount import LIFETIME_SECONDS
 from stores.s3 import ACCESS_KEY, SECRET_KEY, clean_environment
 
 COMMAND_SECONDS = 120
+# Portable builds of Python have no functions for these system calls.
+PIDFD_SEND_SIGNAL = 424
+PIDFD_OPEN = 434
+
+
+def system_call(*arguments: int) -> int:
+    result: int = ctypes.CDLL(None, use_errno=True).syscall(*map(ctypes.c_long, arguments))
+    if result < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return result
 
 
 @dataclasses.dataclass
@@ -27,7 +38,7 @@ class Detached:
     def __post_init__(self) -> None:
         roles = ("supervisor", "daemon")
         self.pids = [int(os.getxattr(self.path, f"system.goosefs.{role}").split()[0]) for role in roles]
-        self._processes = [os.pidfd_open(pid) for pid in self.pids]
+        self._processes = [system_call(PIDFD_OPEN, pid, 0) for pid in self.pids]
         # Killing the mount fails every call that hangs in it.
         self._watchdog = threading.Timer(LIFETIME_SECONDS, self.kill)
         self._watchdog.daemon = True
@@ -54,7 +65,7 @@ class Detached:
     def kill(self) -> None:
         for process in self._processes:
             with contextlib.suppress(ProcessLookupError):
-                signal.pidfd_send_signal(process, signal.SIGKILL)
+                system_call(PIDFD_SEND_SIGNAL, process, signal.SIGKILL, 0, 0)
 
     def close(self) -> None:
         self._watchdog.cancel()

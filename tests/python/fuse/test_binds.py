@@ -3,6 +3,7 @@
 import concurrent.futures
 import errno
 import os
+import tempfile
 
 import numpy
 import pytest
@@ -17,7 +18,7 @@ USER = 45678
 def send(path):
     """Reads like BusyBox's `cat`, without a call that makes the kernel ask for the length."""
     fd = os.open(path, os.O_RDONLY)
-    with open(os.memfd_create("copy"), "rb") as copy:
+    with tempfile.TemporaryFile() as copy:
         try:
             while os.sendfile(copy.fileno(), fd, None, 1 << 20):
                 pass
