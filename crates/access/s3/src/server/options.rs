@@ -81,7 +81,7 @@ pub(super) fn withhold_headers(headers: &mut HeaderMap) -> S3Result<HeaderMap> {
     Ok(withheld)
 }
 
-/// Returns `uri` without its signature, the parameters that repeat headers, and a date that need not be valid.
+/// Returns `uri` without its signature, the parameters that repeat headers, and the overrides that `s3s` may refuse.
 pub(super) fn withhold_parameters(uri: &Uri, headers: &HeaderMap) -> S3Result<Uri> {
     let Some(query) = uri.query() else { return Ok(uri.clone()) };
     // A header with the name of a subresource must not turn the request into another operation.
@@ -89,7 +89,8 @@ pub(super) fn withhold_parameters(uri: &Uri, headers: &HeaderMap) -> S3Result<Ur
     let is_kept = |pair: &&str| {
         !form_urlencoded::parse(pair.as_bytes()).any(|(name, value)| {
             name.to_ascii_lowercase().starts_with(PREFIX)
-                || matches!(&*name, "Signature" | "response-expires")
+                || name == "Signature"
+                || name.strip_prefix("response-").is_some_and(|name| attributes::CONTENT_HEADERS.contains(&name))
                 || (is_repeatable(&name) && header(headers, &name) == Some(&value))
         })
     };
