@@ -124,7 +124,8 @@ def test_a_mount_shows_its_own_traffic_and_notices_an_outage(cluster, fs, bucket
             rows = map(json.loads, mount.cli("stat", "--json").splitlines())
             return next(row for row in rows if row["mountPoint"] == str(mount.path))
 
-        mount.sh("cat a/cold b/warm c/small d/loaded >/dev/null")
+        # The kernel's own read-ahead can overtake the first read. The mount then reads and counts those bytes twice.
+        mount.sh("for f in a/cold b/warm c/small d/loaded; do dd if=$f of=/dev/null iflag=direct bs=256k; done")
         view = json.loads(cluster.cli("top", mount.path, "--json", "--period", "1s"))
         total = view["total"]
         assert (total["cacheBytes"], total["storeBytes"]) == (MIB + 1000, 2 * MIB)

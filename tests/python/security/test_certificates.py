@@ -80,8 +80,8 @@ def test_a_cluster_runs_on_an_rsa_ca_with_an_intermediate(tmp_path, request):
 
     group = SecuredGroup(tmp_path / "group", masters=1)
     request.addfinalizer(group.stop)
-    (group.authority / "ca.pem").write_text(sign("root", None))
-    intermediate = sign("issuing", "root")
+    (group.authority / "ca.pem").write_text(sign("root", None, "keyUsage=keyCertSign"))
+    intermediate = sign("issuing", "root", "keyUsage=keyCertSign")
     for name, role in {"master": "master", "worker": "worker", "admin": "user", "ann": "user"}.items():
         names = f"subjectAltName=DNS:{role}.default.goosefs.internal,IP:127.0.0.1"
         leaf = sign(name, "issuing", "basicConstraints=CA:FALSE", names)
