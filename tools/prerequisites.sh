@@ -53,6 +53,7 @@ prepare_shellcheck() {
 # Installs the programs that build wheels, and prints their directory.
 wheel_tools() (
   # Any Python can build the wheel, so the image's builder needs no conda-forge.
+  # shellcheck disable=SC2034 # python_environment reads it
   interpreter=python3
   set -- auditwheel==6.8.2 maturin==1.17.3 patchelf==0.19.3.0 wheel==0.48.0
   venv=$(python_environment "wheel-tools-$(echo "$@" | cksum | cut -d' ' -f1)" "$@") || exit
