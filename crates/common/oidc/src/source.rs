@@ -73,9 +73,7 @@ impl KeySource {
     }
 
     fn fetcher(&self) -> Result<Fetcher, Error> {
-        // This fails only if a provider is installed already.
-        #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        pki::crypto::install_provider();
         let mut builder = Client::builder().https_only(true).timeout(REQUEST_TIMEOUT).user_agent("goosefs");
         if let Some(file) = &self.ca_file {
             builder = builder.tls_certs_only(Certificate::from_pem_bundle(read(file)?.as_bytes()).map_err(failure)?);

@@ -6,6 +6,7 @@
 
 mod authority;
 mod certificate;
+pub mod crypto;
 mod role;
 
 pub use authority::{Authority, Issued, Request};

@@ -51,10 +51,7 @@ where
 
 /// Makes the process-wide choices that every server needs.
 pub fn prepare_process() {
-    // Several dependencies use TLS, so select a single crypto provider. The call fails only if one is already
-    // installed, which cannot happen because a process runs only one role.
-    #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    pki::crypto::install_provider();
     raise_open_file_limit();
     crate::streams::make_output_optional();
 }

@@ -9,7 +9,7 @@ use crate::clock::SystemClock;
 use pki::{Certificate, Role};
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
-use rustls::crypto::ring::{self, cipher_suite};
+use rustls::crypto::ring::cipher_suite;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -31,9 +31,7 @@ pub(super) static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
         cipher_suite::TLS13_AES_256_GCM_SHA384,
         cipher_suite::TLS13_CHACHA20_POLY1305_SHA256,
     ];
-    #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
-    let defaults = ring::default_provider();
-    Arc::new(CryptoProvider { cipher_suites, ..defaults })
+    Arc::new(CryptoProvider { cipher_suites, ..pki::crypto::provider() })
 });
 
 /// The trusted CAs and this process's own certificate.

@@ -70,9 +70,7 @@ pub(super) fn client(url: &str, proxy: Option<&Proxy>) -> Result<Arc<dyn Transpo
 
 /// Creates a client that trusts the certificates of `bundle` besides the host's.
 pub(super) fn client_trusting(url: &str, proxy: Option<&Proxy>, bundle: &Bundle) -> Result<Arc<dyn Transport>, String> {
-    // This fails only if the same provider is already installed.
-    #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    pki::crypto::install_provider();
     let tls = (!bundle.is_empty()).then(|| trust::client_config(bundle)).transpose();
     let tls = tls.map_err(|error| format!("cannot use the CA bundle: {error}"))?;
     let addresses = Addresses::default();

@@ -29,9 +29,7 @@ impl Api {
         let variable = |name| std::env::var(name).with_context(|| format!("{name} is not set; run this in a pod"));
         let host = variable("KUBERNETES_SERVICE_HOST")?;
         let port = variable("KUBERNETES_SERVICE_PORT")?.parse().context("KUBERNETES_SERVICE_PORT is not a port")?;
-        // This fails only if a provider is installed already.
-        #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        pki::crypto::install_provider();
         let roots = Certificate::from_pem_bundle(account_file("ca.crt")?.as_bytes())?;
         Ok(Api {
             client: Client::builder().no_proxy().tls_certs_only(roots).timeout(REQUEST_TIMEOUT).build()?,

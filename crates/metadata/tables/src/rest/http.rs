@@ -21,9 +21,7 @@ pub(super) struct Response {
 }
 
 pub(super) fn client(is_plain: bool) -> Result<Client> {
-    // Another component may have installed the provider.
-    #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    pki::crypto::install_provider();
     // A redirect would take the credentials elsewhere.
     let builder = || {
         let builder = Client::builder().redirect(reqwest::redirect::Policy::none());

@@ -16,8 +16,7 @@ fn start(dir: &tempfile::TempDir) -> S3Server {
 }
 
 fn client(endpoint: &str, bucket: &str, secret: &str) -> Operator {
-    #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
-    drop(rustls::crypto::ring::default_provider().install_default());
+    pki::crypto::install_provider();
     opendal_http_transport_reqwest::install_default();
     let builder = services::S3::default()
         .bucket(bucket)

@@ -91,8 +91,7 @@ impl Loaded {
         let key = certified_key(files, &contents.0, &contents.1)?;
         let expires =
             key.cert.first().and_then(|leaf| pki::Certificate::from_der(leaf).ok()).map(|leaf| leaf.not_after);
-        #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(pki::crypto::provider());
         let config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .expect("the provider supports the default versions")

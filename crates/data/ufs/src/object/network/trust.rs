@@ -22,8 +22,7 @@ pub fn read_bundle(path: &str) -> Result<Bundle, String> {
 }
 
 pub fn client_config(bundle: &Bundle) -> Result<ClientConfig, Error> {
-    #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(pki::crypto::provider());
     let chains = Verifier::new_with_extra_roots(bundle.iter().cloned(), provider.clone())?;
     let verifier = Arc::new(BundleVerifier { chains, bundle: bundle.clone() });
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
