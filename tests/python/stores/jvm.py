@@ -2,17 +2,13 @@
 
 import functools
 import os
-import shutil
 import subprocess
-import sys
 from pathlib import Path
 
-import pytest
-
 import extras
+from fuse import tools
 
 BUILD = Path(__file__).parents[3] / "hadoop/build"
-OLDER_JDKS = {8: "8.0.472", 17: "17.0.18", 21: "21.0.10"}
 
 
 def jar() -> Path:
@@ -30,18 +26,7 @@ def java_of(release: int | None) -> str:
     """Returns the `java` of an older JDK, which it installs from conda-forge at the first use. None is the default."""
     if release is None:
         return "java"
-    version = OLDER_JDKS[release]
-    prefix = Path(sys.prefix, "extras", f"openjdk-{version}")
-    with extras.locked(prefix):
-        if not (prefix / "complete").exists():
-            installer = next(filter(shutil.which, ["micromamba", "mamba", "conda"]), "")
-            if not installer:
-                pytest.skip(f"needs micromamba to install OpenJDK {version}")
-            shutil.rmtree(prefix, ignore_errors=True)
-            flags = ["--yes", "--quiet", "--override-channels", "--channel=conda-forge"]
-            subprocess.run([installer, "create", *flags, "--prefix", prefix, f"openjdk={version}"], check=True)
-            (prefix / "complete").touch()
-    return str(prefix / "bin/java")
+    return str(tools.conda(extras.HERE / f"requirements/jdk-{release}.txt") / "java")
 
 
 @functools.cache
