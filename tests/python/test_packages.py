@@ -326,13 +326,7 @@ def repository(tmp_path):
 
 
 def copy_libraries(source, destination):
-    """Copies compiled libraries and cargo's records of them, keeping modification times."""
-
-    def programs(directory, names):
-        paths = [pathlib.Path(directory, name) for name in names if not name.startswith(("lib", "build_script"))]
-        return [path.name for path in paths if path.is_file() and os.access(path, os.X_OK)]
-
-    shutil.copytree(source / "build", destination / "build", symlinks=True, ignore=programs)
+    subprocess.run([CHECKOUT / "tools/copy-libraries", source, destination], check=True)
 
 
 def fast_build_flags():

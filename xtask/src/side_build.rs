@@ -6,18 +6,11 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-/// Copies compiled libraries and cargo's records of them to a new target directory, keeping modification times.
-/// Cargo then compiles only the crates that differ.
-pub fn copy_libraries(target: &Path) -> Result<tempfile::TempDir> {
+/// Returns a new target directory with copies of the test build's libraries.
+pub fn copy_libraries(root: &Path, target: &Path) -> Result<tempfile::TempDir> {
     let copy = tempfile::tempdir_in(target)?;
-    if target.join("debug/build").is_dir() {
-        // Cargo's lock keeps a concurrent build from replacing files during the copy.
-        let script = r#"mkdir "$0" && flock .cargo-build-lock \
-            find build ! -type d \( ! -executable -o -name 'lib*' -o -name 'build_script*' \) \
-            -exec cp --archive --reflink=auto --parents --target-directory "$0" {} +"#;
-        let mut shell = Command::new("sh");
-        suite::output(shell.args(["-c", script]).arg(copy.path().join("debug")).current_dir(target.join("debug")))?;
-    }
+    let mut script = Command::new(root.join("tools/copy-libraries"));
+    suite::output(script.arg(target.join("debug")).arg(copy.path().join("debug")))?;
     Ok(copy)
 }
 

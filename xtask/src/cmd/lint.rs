@@ -19,11 +19,12 @@ use std::time::Duration;
 /// How long clippy may take on a cold machine, beside the tests.
 const CHECK_LIMIT: Duration = Duration::from_secs(90 * 60);
 /// The other shell scripts predate the lint.
-const SHELL_SCRIPTS: [&str; 6] = [
+const SHELL_SCRIPTS: [&str; 7] = [
     "x",
     ".ci/run",
     "packaging/binary-wheel",
     "packaging/image/build",
+    "tools/copy-libraries",
     "tools/prerequisites.sh",
     "tools/report-cpu-time",
 ];

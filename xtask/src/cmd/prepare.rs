@@ -58,6 +58,6 @@ fn static_binary(root: &Path, rocksdb: &Path) -> Result<PathBuf> {
         .env("RUSTC_WRAPPER", root.join("tools/link-static-rocksdb"))
         .env("STATIC_ROCKSDB_DIR", rocksdb)
         .current_dir(root);
-    side_build::run(&mut cargo, side_build::copy_libraries(&target)?.path(), &binary)?;
+    side_build::run(&mut cargo, side_build::copy_libraries(root, &target)?.path(), &binary)?;
     Ok(binary)
 }
