@@ -16,7 +16,8 @@ fn start(dir: &tempfile::TempDir) -> S3Server {
 }
 
 fn client(endpoint: &str, bucket: &str, secret: &str) -> Operator {
-    pki::crypto::install_provider();
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
+    drop(rustls::crypto::ring::default_provider().install_default());
     opendal_http_transport_reqwest::install_default();
     let builder = services::S3::default()
         .bucket(bucket)
