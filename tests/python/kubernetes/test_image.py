@@ -1,7 +1,9 @@
 """The archive of `./x image`, as umoci reads it."""
 
 import json
+import os
 import re
+import shutil
 import ssl
 import subprocess
 import tarfile
@@ -27,6 +29,14 @@ def test_the_image_is_self_contained_and_matches_the_containerfile(rig, tmp_path
     lines = (REPOSITORY / "packaging/image/Containerfile").read_text().splitlines()
     (path,) = [variable for variable in process["env"] if variable.startswith("PATH=")]
     assert lines[-3:] == [f"ENV {path}", f"USER {user}", f"ENTRYPOINT {json.dumps(process['args'])}"]
+
+
+def test_the_image_starts_if_the_host_has_a_library_outside_the_default_directories(rig, tmp_path, monkeypatch):
+    listing = subprocess.check_output(["ldd", os.environ["GOOSEFS_BIN"]], text=True)
+    shutil.copy(re.search(r"libgcc_s\.so\.1 => (.*) \(", listing)[1], tmp_path)
+    monkeypatch.setenv("LD_LIBRARY_PATH", str(tmp_path))
+    build_image("--rootfs", tmp_path / "root")
+    assert re.match(r"\d+\.\d+", rig.run("chroot", tmp_path / "root", "/usr/bin/goosefs", "version"))
 
 
 @pytest.mark.parametrize(
