@@ -44,6 +44,7 @@ def checkout(tmp_path):
     root = tmp_path / "checkout"
     for path in [
         "x",
+        ".python-version",
         "tools/prerequisites.sh",
         "mkdocs.yml",
         "tests/python/manual/hooks.py",
