@@ -625,7 +625,7 @@ impl Node {
     }
 
     /// Encodes outgoing messages and records snapshot offers. Heartbeats get a sequence number so that their responses
-    /// can extend the lease.
+    /// can extend the lease, and the commit index for [`catch_up`].
     fn encode_messages(&mut self, messages: Vec<Message>) -> Vec<Outgoing> {
         let mut heartbeat_seq = None;
         let encode = |mut message: Message| {
@@ -633,6 +633,7 @@ impl Node {
             if message.get_msg_type() == MessageType::MsgHeartbeat {
                 let heartbeat_seq = *heartbeat_seq.get_or_insert_with(|| self.lease.next_heartbeat(self.now));
                 lease::prepend_seq(&mut message, heartbeat_seq);
+                message.index = self.raft.raft.raft_log.committed;
             }
             if message.get_msg_type() == MessageType::MsgSnapshot {
                 self.snapshot_offered_at.insert(message.to, self.now);

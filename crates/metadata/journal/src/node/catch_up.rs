@@ -1,10 +1,13 @@
 //! Finds the index that a member must apply after its start to be up to date.
+//!
+//! Raft caps a heartbeat's commit index at the end of the follower's log. The leader therefore puts its own commit
+//! index in the heartbeat's `index`, which Raft ignores.
 
 use raft::eraftpb::{Message, MessageType};
 use types::LogIndex;
 
-/// A heartbeat's commit index is capped at the end of the follower's log. It is trusted only after this many, because
-/// the leader answers a lagging follower's first response with entries or a snapshot.
+/// A leader before 0.7.0 sends only the capped index. It is trusted after this many heartbeats, because the leader
+/// answers a lagging follower's first response with entries or a snapshot.
 const HEARTBEATS_TO_TRUST: u32 = 3;
 
 #[derive(Default)]
@@ -23,6 +26,7 @@ impl CatchUp {
         self.target = match message.get_msg_type() {
             MessageType::MsgAppend => Some(LogIndex(message.commit)),
             MessageType::MsgSnapshot => Some(LogIndex(message.get_snapshot().get_metadata().index)),
+            MessageType::MsgHeartbeat if message.index > 0 => Some(LogIndex(message.index)),
             MessageType::MsgHeartbeat => {
                 self.heartbeats += 1;
                 (self.heartbeats >= HEARTBEATS_TO_TRUST).then_some(LogIndex(message.commit))
@@ -57,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn heartbeats_suffice_in_an_idle_group() {
+    fn heartbeats_of_an_earlier_release_suffice_in_an_idle_group() {
         let mut catch_up = CatchUp::default();
         (0..HEARTBEATS_TO_TRUST).for_each(|_| catch_up.observe(&message(MessageType::MsgHeartbeat, 5)));
         assert!(catch_up.is_complete(LogIndex(5)));

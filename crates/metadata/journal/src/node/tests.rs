@@ -396,6 +396,26 @@ fn a_member_that_only_asks_for_votes_is_not_active() {
 
 /// Without the filter, raft-rs would probe from entry 101 again, find it purged, and stop replicating to member 2.
 #[test]
+fn a_restarted_member_whose_responses_are_delayed_is_catching_up_only_if_it_lags() {
+    let three = MemberId(3);
+    for (last, is_lagging) in [(5, true), (300, false)] {
+        let mut leader = leader_of_three();
+        let own_config = NodeConfig { id: three, ..config(3) };
+        let mut follower = Harness::start(own_config, long_log(last, 10), last).expect("the member restarts");
+        for ms in (610..=700).step_by(10) {
+            leader.node.tick(at(ms));
+            let messages = leader.run_until_idle().into_iter().flat_map(|output| output.messages);
+            for message in messages.filter(|message| message.to == three) {
+                follower.node.step(at(ms), &message.bytes).expect("the message is valid");
+                follower.run_until_idle();
+            }
+        }
+        assert_eq!(follower.node.leader(), Some(ME));
+        assert_eq!(follower.node.is_catching_up(), is_lagging, "with {last} of 300 entries");
+    }
+}
+
+#[test]
 fn delayed_rejection_does_not_stall_replication() {
     let response = |index, reject, hint| {
         let mut message = Message { to: 1, from: 2, term: 2, index, reject, reject_hint: hint, ..Message::default() };
