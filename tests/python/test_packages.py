@@ -62,7 +62,8 @@ def test_the_tarball_installs_and_serves_a_file(host, packages):
 def test_the_deb_installs_serves_a_file_and_keeps_data_when_purged(host, packages):
     host.copy_in(packages[".deb"], "/tmp/goosefs.deb")
     host.run("dpkg --install /tmp/goosefs.deb")
-    assert "libc6 (>= " in host.run("dpkg --status goosefs")
+    status = host.run("dpkg --status goosefs")
+    assert "libc6 (>= " in status and "libgcc-s1 (>= " in status
     check_contents(host, "/usr")
     start_services(host, "/usr")
     read_cold_then_warm(host, administrator="goosefs")

@@ -161,7 +161,9 @@ impl Builder<'_> {
 
         // dpkg-shlibdeps runs only in a directory that looks like a source package.
         write(&self.staging.join("debian/control"), "Source: goosefs\n\nPackage: goosefs\nArchitecture: any\n", DATA)?;
-        let libraries = self.tool("dpkg-shlibdeps", &["-O", "deb/usr/bin/goosefs"])?;
+        // The loader of this host may prefer a library that belongs to no package, such as that of a newer GCC.
+        let search_first = format!("-l/lib/{}", self.tool("dpkg-architecture", &["-qDEB_HOST_MULTIARCH"])?);
+        let libraries = self.tool("dpkg-shlibdeps", &[&search_first, "-O", "deb/usr/bin/goosefs"])?;
         let architecture = self.tool("dpkg", &["--print-architecture"])?;
         let usage = self.tool("du", &["--summarize", "--apparent-size", "-k", "deb"])?;
         // In a Debian version, a tilde sorts a pre-release before the release.
