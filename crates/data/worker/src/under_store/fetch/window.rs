@@ -142,12 +142,26 @@ impl Windows {
         let shard_key = window.file.container.0 ^ window.position;
         let windows = Arc::clone(self);
         let expire = async move {
-            let _ = tokio::time::timeout(PARKED_TIMEOUT, windows.closed.cancelled()).await;
+            windows.wait_for_expiry().await;
             let _expired = windows.parked.lock(shard_key).remove(&key);
         };
         let mut parked = self.parked.lock(shard_key);
+        // Several readers can stop at one offset. They still need the fetches of the window that this one replaces.
+        if let Some(Parked { window: replaced, .. }) = parked.remove(&key)
+            && replaced.is_active()
+        {
+            let windows = Arc::clone(self);
+            tokio::spawn(async move {
+                windows.wait_for_expiry().await;
+                drop(replaced);
+            });
+        }
         let expiry = window.is_active().then(|| AbortOnDropHandle::new(tokio::spawn(expire)));
         parked.insert(key, Parked { window, _expiry: expiry });
+    }
+
+    async fn wait_for_expiry(&self) {
+        let _ = tokio::time::timeout(PARKED_TIMEOUT, self.closed.cancelled()).await;
     }
 
     /// Cancels the fetches of parked windows, so that a shutdown does not wait for them.

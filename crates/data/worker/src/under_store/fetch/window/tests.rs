@@ -1,6 +1,6 @@
 //! Request counts and concurrency of sequential reads. Stalled requests make concurrency observable.
 
-use super::{RANGE_BYTES, START_BYTES, head_start_bytes};
+use super::{PARKED_TIMEOUT, RANGE_BYTES, START_BYTES, head_start_bytes};
 use crate::config::WorkerConfig;
 use crate::read::{BlockRead, ReadSpec};
 use crate::worker::assembly::tests::Parts;
@@ -127,6 +127,19 @@ async fn a_reader_that_leaves_cancels_its_prefetches() {
     drop(read);
     file.expect_in_flight(0).await;
     assert_eq!((file.parts.metrics.fetch_cancels.get(), file.parts.store.budget().held_bytes()), (3, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_second_reader_that_stops_at_the_same_offset_cancels_no_prefetch() {
+    let file = ColdFile::new(16 * MIB, 4, |config| config.read_parallelism = Some(4)).await;
+    let (first, second) = tokio::join!(file.read(stream(0), 1), file.read(stream(0), 1));
+    for mut read in [first, second] {
+        while read.next().await.expect("the read succeeds").is_some() {}
+    }
+    tokio::time::sleep(PARKED_TIMEOUT / 2).await;
+    assert_eq!(file.parts.metrics.fetch_cancels.get(), 0);
+    file.expect_in_flight(0).await;
+    assert!(file.parts.metrics.fetch_cancels.get() > 0, "the prefetches end with the parked windows");
 }
 
 #[tokio::test]
