@@ -394,7 +394,6 @@ fn a_member_that_only_asks_for_votes_is_not_active() {
     assert!(!harness.node.followers()[0].active);
 }
 
-/// Without the filter, raft-rs would probe from entry 101 again, find it purged, and stop replicating to member 2.
 #[test]
 fn a_restarted_member_whose_responses_are_delayed_is_catching_up_only_if_it_lags() {
     let three = MemberId(3);
@@ -415,6 +414,7 @@ fn a_restarted_member_whose_responses_are_delayed_is_catching_up_only_if_it_lags
     }
 }
 
+/// Without the filter, raft-rs would probe from entry 101 again, find it purged, and stop replicating to member 2.
 #[test]
 fn delayed_rejection_does_not_stall_replication() {
     let response = |index, reject, hint| {
