@@ -358,6 +358,7 @@ fn replace_machine(page: &mut Page, site: &mut Site, user: &mut User) {
     site.copy_key_file("m1", "m4");
     site.run_block("m4", &page.next(section));
     site.run_block(WORKER_HOST, &page.next(section));
+    site.wait_for(WORKER_HOST, "learned the address of a master address=m4:");
     user.create_directories(10);
     site.elect("m1");
     let message = site.run_expecting(1, WORKER_HOST, "goosefs fsadmin journal quorum remove -address m1:9202");
