@@ -1,7 +1,9 @@
-//! What `/proc` says about a thread: its process, groups and signals.
+//! What `/proc` says about a thread: its process, groups, signals and exit status.
 
 use nix::unistd::{Pid, getpgid};
 use parking_lot::Mutex;
+use std::os::unix::process::ExitStatusExt;
+use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use types::RecentMap;
@@ -43,7 +45,6 @@ impl Caller {
 pub(crate) struct Status {
     pub process: u32,
     pub groups: Vec<u32>,
-    pub is_zombie: bool,
     uids: Vec<u32>,
     pending: u64,
     blocked_or_ignored: u64,
@@ -62,7 +63,6 @@ impl Status {
             let numbers = || value.split_whitespace().filter_map(|number| number.parse().ok());
             let signals = || u64::from_str_radix(value.trim(), 16).unwrap_or(0);
             match name {
-                "State" => status.is_zombie = value.trim_start().starts_with('Z'),
                 "Tgid" => status.process = numbers().next().unwrap_or(0),
                 "Uid" => status.uids = numbers().collect(),
                 "Groups" => status.groups = numbers().collect(),
@@ -87,6 +87,19 @@ impl Status {
 
 fn bit(signal: i32) -> u64 {
     1 << (signal - 1)
+}
+
+/// Returns the exit status of a child whose main thread has ended, even if another thread keeps it from being reaped.
+pub(crate) fn zombie_exit_status(process: u32) -> Option<ExitStatus> {
+    let text = std::fs::read(format!("/proc/{process}/stat")).ok()?;
+    parse_zombie_exit_status(&String::from_utf8_lossy(&text))
+}
+
+fn parse_zombie_exit_status(stat: &str) -> Option<ExitStatus> {
+    // In proc_pid_stat(5), field 2 is the name in parentheses, field 3 the state, and field 52 the exit status.
+    let (_, after_name) = stat.rsplit_once(')')?;
+    let after_state = after_name.strip_prefix(" Z ")?;
+    after_state.split_whitespace().nth(52 - 4)?.parse().ok().map(ExitStatus::from_raw)
 }
 
 /// The statuses of recent callers.
@@ -117,6 +130,8 @@ impl Processes {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rustix::process::{WaitId, WaitIdOptions, waitid};
+    use std::process::{Command, Stdio};
 
     const SAMPLE: &str = "Name:\tGroups: 0\nState:\tD (disk sleep)\nTgid:\t41\nUid:\t7\t7\t7\t7\nGroups:\t20 34567 \n\
                           SigPnd:\t0000000000000000\nShdPnd:\t0000000000004002\nSigCgt:\t0000000000000002\n";
@@ -124,10 +139,36 @@ mod tests {
     #[test]
     fn a_status_gives_the_process_groups_and_fatal_signals() {
         let status = Status::parse(SAMPLE);
-        assert_eq!((status.process, &status.groups[..], status.is_zombie), (41, &[20, 34_567][..], false));
+        assert_eq!((status.process, &status.groups[..]), (41, &[20, 34_567][..]));
         assert!(status.is_dying() && status.is_pending(libc::SIGINT));
         assert!(!Status::parse(&format!("{SAMPLE}SigBlk:\t4000\n")).is_dying(), "SIGINT has a handler");
         assert_eq!(Status::of(std::process::id()).unwrap().process, std::process::id());
+    }
+
+    #[test]
+    fn a_zombie_has_the_exit_status_that_reaping_it_returns() {
+        for script in ["read line; exit 0", "read line; exit 3", "read line; kill -KILL $$"] {
+            let mut child = Command::new("sh").args(["-c", script]).stdin(Stdio::piped()).spawn().unwrap();
+            assert_eq!(zombie_exit_status(child.id()), None);
+            drop(child.stdin.take());
+            waitid(
+                WaitId::Pid(rustix::process::Pid::from_child(&child)),
+                WaitIdOptions::EXITED | WaitIdOptions::NOWAIT,
+            )
+            .unwrap();
+            let before_reaping = zombie_exit_status(child.id());
+            assert_eq!(before_reaping, Some(child.wait().unwrap()), "{script}");
+        }
+    }
+
+    #[test]
+    fn fuzz_zombie_exit_status() {
+        let sample = format!("41 (a) R (b) Z{} 768\n", " 1".repeat(48));
+        assert_eq!(parse_zombie_exit_status(&sample).and_then(|status| status.code()), Some(3));
+        testkit::fuzz::fuzz("zombie_exit_status", &[sample.into()], |bytes| {
+            let text = String::from_utf8_lossy(bytes);
+            assert!(parse_zombie_exit_status(&text).is_none() || text.contains(") Z "));
+        });
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use crate::Error;
 use crate::channel::{AsyncChannel, Channel, Message};
 use crate::daemon::{CONTROL_VARIABLE, DETACH_VARIABLE, FIRST_START_VARIABLE, MOUNT_POINT_VARIABLE};
-use crate::process::Status;
+use crate::process::zombie_exit_status;
 use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
 use std::ffi::OsString;
 use std::fs::File;
@@ -163,7 +163,10 @@ impl Child {
                 status = self.process.wait() => (self.has_exited, self.status) = (true, status.ok()),
                 // A killed daemon cannot be reaped while one of its threads is inside a notification to the kernel,
                 // which may wait for a request that only the next daemon can answer.
-                _ = self.zombie_checks.tick() => self.has_exited = Status::of(pid).is_some_and(|it| it.is_zombie),
+                _ = self.zombie_checks.tick() => {
+                    self.status = zombie_exit_status(pid);
+                    self.has_exited = self.status.is_some();
+                }
             }
         }
         self.channel().try_peek().ok()
@@ -174,7 +177,7 @@ impl Child {
     }
 
     pub fn is_reaped(&self) -> bool {
-        self.status.is_some()
+        self.process.id().is_none()
     }
 
     /// Waits until the daemon's last thread has ended.
