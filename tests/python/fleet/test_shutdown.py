@@ -27,6 +27,18 @@ def test_a_stopping_worker_finishes_its_uploads_moves_nothing_and_returns_with_i
     check_files(fleet.client(), files)
 
 
+def test_a_stopped_worker_does_not_count_towards_a_requested_replication(start_fleet):
+    fleet = start_fleet(2)
+    fleet.client().write_file("/data/model", b"weights", write_type=WriteType.Through)
+    load = ["fs", "distributedLoad", "--replication", "2", "/data/model"]
+    warning = "the replication (2) is limited by the number of live workers (1)"
+    assert "is limited" not in fleet.attempt(*load).stderr
+    fleet.stop_worker(0)
+    loaded = fleet.attempt(*load)
+    assert loaded.returncode == 0
+    assert warning in loaded.stderr
+
+
 def test_a_stopping_worker_serves_old_and_new_clients_until_a_second_signal(start_fleet, proxy, tmp_path):
     fleet = start_fleet(2, LONG_LISTS)
     old = fleet.client()

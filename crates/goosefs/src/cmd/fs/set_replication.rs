@@ -37,8 +37,12 @@ pub async fn run(args: &Args, fs: &FileSystem, path: &GfsPath) -> CommandResult 
 }
 
 pub(super) async fn warn_if_unattainable(fs: &FileSystem, copies: u32) -> client::Result<()> {
-    let workers = fs.master_info().await?.live_workers;
-    if workers < copies {
+    // The master's count of live workers includes those that have stopped and may return.
+    let workers = match fs.workers().await {
+        Err(client::Error::NoWorker { .. }) => 0,
+        listed => listed?.len(),
+    };
+    if workers < copies as usize {
         eprintln!("goosefs: the replication ({copies}) is limited by the number of live workers ({workers})");
     }
     Ok(())
