@@ -679,37 +679,37 @@
         <dependency>
           <groupId>org.alluxio</groupId>
           <artifactId>alluxio-core-server-master</artifactId>
-          <version>2.9.4</version>
+          <version>2.9.6</version>
         </dependency>
         <dependency>
           <groupId>org.alluxio</groupId>
           <artifactId>alluxio-core-server-worker</artifactId>
-          <version>2.9.4</version>
+          <version>2.9.6</version>
         </dependency>
         <dependency>
           <groupId>org.alluxio</groupId>
           <artifactId>alluxio-core-server-proxy</artifactId>
-          <version>2.9.4</version>
+          <version>2.9.6</version>
         </dependency>
         <dependency>
           <groupId>org.alluxio</groupId>
           <artifactId>alluxio-core-client-fs</artifactId>
-          <version>2.9.4</version>
+          <version>2.9.6</version>
         </dependency>
         <dependency>
           <groupId>org.alluxio</groupId>
           <artifactId>alluxio-underfs-local</artifactId>
-          <version>2.9.4</version>
+          <version>2.9.6</version>
         </dependency>
         <dependency>
           <groupId>org.alluxio</groupId>
           <artifactId>alluxio-underfs-s3a</artifactId>
-          <version>2.9.4</version>
+          <version>2.9.6</version>
         </dependency>
         <dependency>
           <groupId>org.alluxio</groupId>
           <artifactId>alluxio-integration-fuse</artifactId>
-          <version>2.9.4</version>
+          <version>2.9.6</version>
         </dependency>
       </dependencies>
     </profile>
