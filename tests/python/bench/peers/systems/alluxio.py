@@ -104,7 +104,7 @@ class Alluxio(System):
                 return local
 
     def hadoop(self) -> tuple[str, dict[str, str]]:
-        # Maven Central has no shaded client of this version, and the plain one fails with Spark's libraries.
+        # Spark uses the mount, because the unshaded client fails with Spark's libraries.
         assert self._fuse.mount
         return self._fuse.mount.as_uri(), {}
 
