@@ -4,6 +4,7 @@ import os
 import pty
 import select
 import subprocess
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -208,6 +209,17 @@ def test_a_cancelled_write_spares_another_writers_object(bucket, fs):
     bucket.put("f", b"theirs")
     writer.cancel()
     assert bucket.contents() == {"f": b"theirs"}
+
+
+def test_no_cancelled_write_reaches_the_store(bucket, fs):
+    """The client's cancel sometimes begins with a half-close, which also ends a complete write."""
+    for number in range(300):
+        writer = fs.create_file(f"/data/{number}", write_type=WriteType.Through)
+        writer.write(b"cancelled")
+        time.sleep(0.005)
+        writer.cancel()
+    fs.write_file("/data/closed", b"closed", write_type=WriteType.Through)
+    assert bucket.keys() == ["closed"]
 
 
 def test_the_cli_shows_progress_and_outlasts_its_rpc_timeout(bucket, proxy, cluster):

@@ -7,7 +7,7 @@ use super::connections::Lease;
 use crate::error::relay_status;
 use bytes::Bytes;
 use futures::stream::{self, Stream, TryStreamExt};
-use http::header::{CONTENT_TYPE, TE};
+use http::header::{CONTENT_TYPE, TE, USER_AGENT};
 use http::{HeaderMap, Request};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
@@ -18,7 +18,11 @@ use tower::ServiceExt;
 use types::ErrorKind;
 
 pub(crate) async fn forward(worker: Lease, request: Request<Incoming>) -> Result<GrpcResponse, Status> {
-    let head = Request::post(request.uri().path()).header(CONTENT_TYPE, "application/grpc").header(TE, "trailers");
+    let mut head = Request::post(request.uri().path()).header(CONTENT_TYPE, "application/grpc").header(TE, "trailers");
+    // The worker needs to know the kind of client to tell its cancel from its close.
+    if let Some(agent) = request.headers().get(USER_AGENT) {
+        head = head.header(USER_AGENT, agent);
+    }
     let body = Body::new(StreamBody::new(request_frames(Body::new(request.into_body()))));
     let request = head.body(body).expect("the path is part of a valid URI");
     let response = worker.connection.service().oneshot(request).await;

@@ -78,9 +78,12 @@ impl Write {
             self.requests.send(Some(Value::Command(WriteRequestCommand { flush: Some(true), ..Default::default() })));
         self.acks.recv().await
     }
+    pub fn half_close(&self) {
+        let _ = self.requests.send(None);
+    }
     /// Half-closes and waits for the end.
     pub async fn commit(mut self) -> Result<(), Status> {
-        let _ = self.requests.send(None);
+        self.half_close();
         (&mut self.call).await.expect("not aborted")
     }
 }

@@ -3,6 +3,7 @@
 use crate::client::Protocol;
 use crate::cluster::{Cluster, MIB, TIMEOUT, file, length, pattern};
 use crate::master::File;
+use std::time::Duration;
 use testkit::eventually_async;
 use tonic::Code;
 use types::WriteType;
@@ -54,6 +55,43 @@ async fn a_reset_leaves_nothing_in_the_store(protocol: Protocol) {
     assert!(cluster.master.state.lock().closed.is_empty());
 }
 
+/// The official Rust SDK cancels in this way, and its reset is late if its process is busy.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_half_close_without_a_flush_is_discarded_by_a_late_reset() {
+    let cluster = Cluster::start().await;
+    let client = cluster.client().await.with_protocol(Protocol::Grpc);
+    for (container, size, was_flushed) in [(1, 0, false), (2, 1000, false), (3, 1000, true)] {
+        let key = format!("cancelled-{container}");
+        cluster.master.add(container, through(&key));
+        let mut write = client.write_store(&format!("{}/{key}", cluster.uri));
+        if was_flushed {
+            write.flush().await;
+        }
+        if size > 0 {
+            write.send(pattern(container, size));
+        }
+        write.half_close();
+        eventually_async(TIMEOUT, || async { cluster.worker().metrics().store_write_streams.get() == container }).await;
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        drop(write);
+        cluster.idle().await;
+        assert_eq!(cluster.stored(&key).await, None, "{key}");
+    }
+    assert!(cluster.master.state.lock().closed.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_half_close_without_a_flush_commits_if_no_reset_follows() {
+    let cluster = Cluster::start().await;
+    let client = cluster.client().await.with_protocol(Protocol::Grpc);
+    cluster.master.add(1, through("a"));
+    let data = pattern(1, 1000);
+    let write = client.write_store(&format!("{}/a", cluster.uri));
+    write.send(data.clone());
+    write.commit().await.expect("written");
+    assert_eq!(cluster.stored("a").await.map(|content| content == data), Some(true));
+}
+
 async fn only_the_key_of_an_incomplete_file_can_be_written(protocol: Protocol) {
     let cluster = Cluster::start().await;
     let client = cluster.client().await.with_protocol(protocol);
@@ -93,8 +131,9 @@ async fn upload_of_a_removed_file_is_rolled_back_with_its_directories(protocol: 
     cluster.master.add(1, through("kept/"));
     cluster.master.add(2, through("kept/gone/too/f"));
     let client = cluster.client().await.with_protocol(protocol);
-    let write = client.write_store(&format!("{uri}/kept/gone/too/f"));
+    let mut write = client.write_store(&format!("{uri}/kept/gone/too/f"));
     write.send(pattern(2, 1000));
+    write.flush().await;
     write.commit().await.expect_err("the file was removed");
     assert_eq!(cluster.master.state.lock().closed.len(), 1, "the upload completed and was reported");
     assert!(base.join("kept").is_dir());

@@ -57,6 +57,11 @@ impl Replies {
         self.frames.is_closed()
     }
 
+    /// Returns once the client has reset the stream or disconnected.
+    pub async fn closed(&self) {
+        self.frames.closed().await;
+    }
+
     fn begin(&mut self) {
         if let Some(start) = self.start.take() {
             let _ = start.send(());

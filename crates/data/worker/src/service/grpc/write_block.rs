@@ -6,7 +6,8 @@ use super::{block_of, status_of};
 use crate::error::WorkerError;
 use crate::write::{OnCacheFailure, Target, Write};
 use bytes::Bytes;
-use http::Request;
+use http::header::USER_AGENT;
+use http::{HeaderMap, Request};
 use http_body::Body;
 use proto::grpc::block::write_request::Value;
 use proto::grpc::block::{RequestType, WriteRequest, WriteRequestCommand};
@@ -15,11 +16,14 @@ use rpc::{Checksums, GrpcResponse, MAX_MESSAGE_BYTES};
 use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::timeout;
 use tonic::Status;
 use types::{MountId, Principal};
 
 /// Number of yields to the connection task between the client's half-close and the commit.
 const RESET_CHECK_YIELDS: usize = 2;
+/// How long a half-close that looks like a cancel waits for its reset. Only a busy or distant client needs any of it.
+const RESET_WAIT: Duration = Duration::from_secs(10);
 /// How long a failed stream accepts further data. Official clients read the status only when they flush or close. If the
 /// stream is reset before that, they report a closed channel instead of the cause.
 const FAILED_STREAM_LINGER: Duration = Duration::from_secs(10);
@@ -36,11 +40,12 @@ where
         Ok(caller) => Principal::clone(caller),
         Err(status) => return status.into_http(),
     };
+    let is_rust_client = is_rust_client(request.headers());
     let (mut replies, response) = replies();
     let mut messages = Messages::new(request.into_body(), MAX_MESSAGE_BYTES);
     let tasks = service.tasks.clone();
     tasks.spawn(async move {
-        match run_stream(&service, caller, &mut messages, &mut replies).await {
+        match run_stream(&service, caller, is_rust_client, &mut messages, &mut replies).await {
             Ok(()) => replies.finish(Status::ok("")).await,
             Err(error) => {
                 tracing::debug!(error = %error.sentence(), "write stream ended without a commit");
@@ -53,9 +58,15 @@ where
     response.await
 }
 
+/// Returns whether the request comes from the official Rust SDK or a client that wraps it, as the Python one does.
+fn is_rust_client(headers: &HeaderMap) -> bool {
+    headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"tonic/"))
+}
+
 async fn run_stream<B>(
     service: &Arc<Service>,
     caller: Principal,
+    is_rust_client: bool,
     messages: &mut Messages<B>,
     replies: &mut Replies,
 ) -> Result<(), WorkerError>
@@ -75,9 +86,16 @@ where
     let target = target_of(command)?;
     let context = format!("while writing {target}");
     let mut write = Write::open_for_client(&service.writes, caller, &target, OnCacheFailure::Discard).await?;
-    if let Err(error) = receive_data(&mut write, messages, replies, &context).await {
-        write.abort().await;
-        return Err(error);
+    let ending = match receive_data(&mut write, messages, replies, &context).await {
+        Ok(ending) => ending,
+        Err(error) => {
+            write.abort().await;
+            return Err(error);
+        }
+    };
+    // The Rust SDK flushes a file before it closes it. Its cancel can half-close the stream before it resets it.
+    if is_rust_client && ending == Ending::Unflushed && matches!(target, Target::StoreFile { .. }) {
+        let _ = timeout(RESET_WAIT, replies.closed()).await;
     }
     if was_reset(replies).await {
         write.abort().await;
@@ -104,21 +122,35 @@ fn target_of(command: WriteRequestCommand) -> Result<Target, WorkerError> {
     }
 }
 
+/// Whether the last message before the half-close was a flush.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Ending {
+    Flushed,
+    Unflushed,
+}
+
 /// Processes the client's messages until it half-closes the stream.
 async fn receive_data<B>(
     write: &mut Write,
     messages: &mut Messages<B>,
     replies: &mut Replies,
     context: &str,
-) -> Result<(), WorkerError>
+) -> Result<Ending, WorkerError>
 where
     B: Body<Data = Bytes> + Unpin,
     B::Error: Display,
 {
+    let mut ending = Ending::Unflushed;
     while let Some(value) = next_message(messages, context).await? {
         match value {
-            Value::Chunk(chunk) => write.append(chunk.data.unwrap_or_default(), Checksums::default()).await?,
-            Value::Command(command) if command.flush == Some(true) => replies.acknowledge(write.flush().await?).await,
+            Value::Chunk(chunk) => {
+                write.append(chunk.data.unwrap_or_default(), Checksums::default()).await?;
+                ending = Ending::Unflushed;
+            }
+            Value::Command(command) if command.flush == Some(true) => {
+                replies.acknowledge(write.flush().await?).await;
+                ending = Ending::Flushed;
+            }
             Value::Command(_) => {
                 return Err(WorkerError::Invalid(
                     "only flush commands may follow the first one of a write stream".into(),
@@ -126,7 +158,7 @@ where
             }
         }
     }
-    Ok(())
+    Ok(ending)
 }
 
 /// Returns whether a reset directly followed the half-close, which is how official clients cancel after a flush.
