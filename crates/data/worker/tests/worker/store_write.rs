@@ -3,7 +3,6 @@
 use crate::client::Protocol;
 use crate::cluster::{Cluster, MIB, TIMEOUT, file, length, pattern};
 use crate::master::File;
-use std::time::Duration;
 use testkit::eventually_async;
 use tonic::Code;
 use types::WriteType;
@@ -71,13 +70,16 @@ async fn a_half_close_without_a_flush_is_discarded_by_a_late_reset() {
             write.send(pattern(container, size));
         }
         write.half_close();
-        eventually_async(TIMEOUT, || async { cluster.worker().metrics().store_write_streams.get() == container }).await;
-        tokio::time::sleep(Duration::from_millis(200)).await;
+        // A whole later write on the same connection gives the worker the time to commit this one.
+        cluster.master.add(container + 10, through(&format!("later-{container}")));
+        let mut later = client.write_store(&format!("{}/later-{container}", cluster.uri));
+        later.flush().await;
+        later.commit().await.expect("written");
         drop(write);
         cluster.idle().await;
         assert_eq!(cluster.stored(&key).await, None, "{key}");
     }
-    assert!(cluster.master.state.lock().closed.is_empty());
+    assert_eq!(cluster.worker().metrics().write_cancels.get(), 3);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
