@@ -4,7 +4,7 @@ import pytest
 
 from full_cache.conftest import MARGIN
 from full_cache.data import KIB, shuffled, total_bytes
-from full_cache.workloads import CACHED_TARGET, EPOCH_TARGETS, Training, fetched, hot_set
+from full_cache.workloads import CACHED_TARGET, EPOCH_TARGETS, WORKING_SET_SIZE, Training, fetched, hot_set
 from launcher import eventually
 
 # The bound for one pass over cold data. Prefetch may waste a tenth.
@@ -26,6 +26,16 @@ def test_a_load_replaces_the_data_of_a_training(start_cache, connect):
     files = cache.upload("loaded", 0.8)
     assert load(cache, files) == 1
     assert fetched(cache, reader, files) == 0
+
+
+@pytest.mark.full
+def test_loaded_data_stays_while_a_training_continues(start_cache, connect):
+    cache = start_cache()
+    training = Training(cache, connect(cache), 2).warm_up()
+    reader = connect(cache)
+    files = cache.upload("loaded", WORKING_SET_SIZE)
+    assert load(cache, files) == 1
+    assert [fetched(cache, reader, files, training) for _ in range(2)] == [0, 0]
 
 
 @pytest.mark.full
