@@ -9,6 +9,7 @@ import shutil
 import subprocess
 import uuid
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from signal import SIGCONT, SIGKILL, SIGSTOP, SIGTERM
 
 import pytest
@@ -303,17 +304,16 @@ def test_a_stopping_supervisor_lets_one_daemon_finish_a_slow_read(cluster, bucke
             eventually(lambda: daemon(observer) != first)
             # A daemon that is stopped before that thread waits can simply exit.
             eventually(lambda: waits_for_a_page(daemon(observer)), what="a thread that waits for the read")
+            waiting = Path(f"/proc/{daemon(observer)}")
             supervisor = node.processes["mounts"]
             supervisor.terminate()
 
-            def has_handed_over():
-                return node.log().count("starting another") >= 2
+            def restarts():
+                return node.log().count("starting another")
 
-            # Recent kernels let that thread be killed, so the supervisor needs no further daemon to leave.
-            eventually(lambda: has_handed_over() or supervisor.poll() is not None, START_SECONDS, "a handover")
-            if has_handed_over():
-                last = daemon(observer)
-                consistently(lambda: daemon(observer) == last, 2)
+            # Recent kernels let that thread be killed. The supervisor may then leave at any time, and calls would wait.
+            eventually(lambda: restarts() >= 2 or supervisor.poll() is not None, START_SECONDS, "a handover")
+            consistently(lambda: restarts() <= 2 or not waiting.exists(), 2)
         assert supervisor.wait(START_SECONDS) == 0
         node.start("mounts")
         assert reader.result() == b"data"
