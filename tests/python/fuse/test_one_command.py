@@ -113,6 +113,14 @@ def test_the_same_bucket_name_at_another_endpoint_has_its_own_cache(user, uri, b
     assert (user.mount(uri, "--freshness", "never") / "d/f").read_bytes() == DATA[::-1]
 
 
+def test_an_idle_mount_restores_its_deleted_cache(user, uri, proxy):
+    mount = user.mount(uri, "-o", "direct_io")
+    blocks = mount.directory("cache") / "blocks"
+    blocks.rename(user.home / "deleted")
+    eventually(blocks.exists, what="a new cache")
+    eventually(lambda: is_served_from_cache(mount / "d/f", proxy))
+
+
 def test_deleting_the_cache_loses_nothing_and_caching_resumes(user, uri, bucket, proxy):
     mount = user.mount(uri, "-o", "direct_io")
     (mount / "link").symlink_to("d/f")

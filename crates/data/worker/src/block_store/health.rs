@@ -53,7 +53,7 @@ impl Inner {
     pub(super) fn write_failed(&self, dir: DirIndex, error: &WorkerError) {
         let (WorkerError::Disk { source, .. } | WorkerError::DiskFull { source, .. }) = error else { return };
         match source.kind() {
-            IoKind::NotFound => return self.handle_missing_file(dir),
+            IoKind::NotFound => return self.abandon_if_deleted(dir),
             IoKind::AlreadyExists | IoKind::UnexpectedEof => return,
             _ => {}
         }
@@ -76,7 +76,7 @@ impl Inner {
     /// blocks migrate away while they are readable. Once none remain, it is abandoned with all its blocks.
     pub(super) fn read_failed(&self, dir: DirIndex, error: &std::io::Error) {
         match error.kind() {
-            IoKind::NotFound => return self.handle_missing_file(dir),
+            IoKind::NotFound => return self.abandon_if_deleted(dir),
             IoKind::UnexpectedEof => return,
             _ if is_resource_exhaustion(error) => return,
             _ => {}
@@ -96,8 +96,8 @@ impl Inner {
         }
     }
 
-    /// Handles a missing file. Abandons the directory if it was deleted or unmounted as a whole.
-    fn handle_missing_file(&self, dir: DirIndex) {
+    /// Abandons a directory if it was deleted or unmounted as a whole.
+    pub(super) fn abandon_if_deleted(&self, dir: DirIndex) {
         let blocks = self.dir(dir).blocks();
         if self.io.list(&blocks).is_err_and(|error| error.kind() == IoKind::NotFound) {
             let why = "it was deleted or unmounted; restore it, then run goosefs fsadmin reloadWorker";

@@ -26,9 +26,9 @@ struct OpenedDirectory<'a> {
 
 impl BlockStore {
     /// Applies changed settings: opens new directories, starts draining removed ones and resizes the rest. A directory
-    /// that was abandoned after a disk failure and is still configured is tried again. Returns one sentence per change.
+    /// that has failed or was deleted, and is still configured, is tried again. Returns one sentence per change.
     ///
-    /// Fails without changing anything if a new directory is unusable. Blocking; costs as much as opening the new
+    /// Fails without applying any setting if a new directory is unusable. Blocking; costs as much as opening the new
     /// directories.
     pub fn reconfigure(
         &self,
@@ -38,10 +38,11 @@ impl BlockStore {
     ) -> Result<Vec<String>, WorkerError> {
         let inner = &self.inner;
         let _guard = inner.reconfigure_lock.lock();
-        let existing: Vec<Directory> = {
-            let state = inner.state.lock();
-            state.tiers.directories().filter(|dir| !dir.is_removed()).cloned().collect()
-        };
+        // Idle directories and open packs give no error that would reveal a deletion. A closed one's disk may hang.
+        for directory in inner.existing_directories().into_iter().filter(Directory::is_writable) {
+            inner.abandon_if_deleted(directory.spec.index);
+        }
+        let existing = inner.existing_directories();
         let opened = inner.open_missing(configured, &existing)?;
         let first_free = inner.dirs.iter().take_while(|dir| dir.get().is_some()).count();
         if first_free + opened.len() > DIRECTORIES_MAX {
@@ -141,6 +142,10 @@ fn differences(directory: &Directory, new: &DirectorySpec) -> Vec<String> {
 }
 
 impl Inner {
+    fn existing_directories(&self) -> Vec<Directory> {
+        self.state.lock().tiers.directories().filter(|dir| !dir.is_removed()).cloned().collect()
+    }
+
     /// Opens the `configured` directories that are not in use. If a previously abandoned one fails again, the error is
     /// only logged.
     fn open_missing<'a>(

@@ -58,7 +58,6 @@ pub async fn restore_when_deleted(cache: PathBuf, fs: FileSystem) {
     }
 }
 
-/// Has no effect on the worker until it has missed a file and abandoned the directory.
 async fn restore(cache: &Path, fs: &FileSystem) -> anyhow::Result<()> {
     tokio::task::block_in_place(|| create_private(cache))?;
     for worker in fs.worker_report().await? {

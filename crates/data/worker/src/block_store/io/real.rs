@@ -111,7 +111,11 @@ impl BlockIo for RealIo {
         for entry in fs::read_dir(dir)? {
             let entry = entry?;
             let Ok(name) = entry.file_name().into_string() else { continue };
-            let metadata = entry.metadata()?;
+            let metadata = match entry.metadata() {
+                // Callers take this error to mean that `dir` itself is gone.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                metadata => metadata?,
+            };
             entries.push(ListedEntry { name, length: metadata.len(), is_dir: metadata.is_dir() });
         }
         Ok(entries)
