@@ -6,6 +6,7 @@ Single random operations rarely line up into the sequences that endanger a rule,
 import contextlib
 import os
 import random
+import re
 import time
 from functools import partial
 
@@ -18,6 +19,7 @@ from freshness.paths import CachingMount, Downloads, Gfs, Mounted, Native, Packa
 from full_cache.churn import SMALL_CACHE, Churn
 from spark.connectors import accelerated
 from spark.gateway import Job, Jvm
+from stores.proxy import Proxy
 
 pytestmark = pytest.mark.minio
 
@@ -29,6 +31,20 @@ CHANGES = ["write", "delete", "copy", "move", "append"]
 ACTIONS = [*CHANGES, "write", "status", "list", "list_bucket", "delete_outside"] + ["read", "put_outside"] * 4
 OUTDATED_READ_ATTEMPTS = 5
 EVICTING_QUOTA_MIB = 8
+
+
+class RelistingProxy(Proxy):
+    """Repeats a listing in which MinIO shows an object as a prefix, as it can while it deletes the object.
+
+    The checker would blame GooseFS for that directory. `test_false_prefixes` covers such listings.
+    """
+
+    def _forward(self, *request):
+        status, headers, body = super()._forward(*request)
+        prefixes = re.findall(rb"<CommonPrefixes><Prefix>([^<]*)/</Prefix>", body)
+        if all(prefix.decode() in DIRECTORIES for prefix in prefixes):
+            return status, headers, body
+        return super()._forward(*request)
 
 
 class Workload:
@@ -152,6 +168,12 @@ class Workload:
 def seeds(default):
     """Leaves all but one seed to the shard."""
     return [pytest.param(seed, marks=[] if seed == default else pytest.mark.full) for seed in range(rounds(3))]
+
+
+@pytest.fixture
+def proxy(s3_server):
+    with RelistingProxy(s3_server.port) as proxy:
+        yield proxy
 
 
 @pytest.fixture

@@ -218,6 +218,9 @@ impl Comparison {
                 self.ranges[range].names.insert(found.name.clone(), found);
             }
         }
+        if !self.is_recursive {
+            self.drop_false_prefixes().await?;
+        }
         let (mut additions, mut added_directories) = (Vec::new(), BTreeSet::new());
         for (number, range) in self.ranges.iter_mut().enumerate() {
             if added_directories.remove(&range.path) || self.reconciler.directory(&range.path).await?.is_some() {
@@ -227,6 +230,30 @@ impl Comparison {
             }
         }
         Ok(additions)
+    }
+
+    /// Looks up the new directories whose key was deleted during the listing, and drops those that the store lacks.
+    /// MinIO can list an object as a prefix while it deletes the object.
+    async fn drop_false_prefixes(&mut self) -> Result<(), Error> {
+        let Comparison { reconciler, ranges, seen, .. } = self;
+        let range = &mut ranges[0];
+        let was_deleted = |name: &Name| {
+            let key = format!("{}{name}", range.key);
+            reconciler.fs.shared().store_changes.lock().was_deleted(reconciler.mount.id, &key, *seen)
+        };
+        let directories = range.names.values().filter(|found| found.directory && was_deleted(&found.name));
+        let mut unconfirmed: BTreeMap<GfsPath, Name> =
+            directories.map(|found| (range.path.child(&found.name), found.name.clone())).collect();
+        let paths: Vec<GfsPath> = unconfirmed.keys().cloned().collect();
+        for observation in reconciler.observe(&paths).await? {
+            if observation.found.is_some_and(|found| found.directory) {
+                unconfirmed.remove(&observation.path);
+            }
+        }
+        for name in unconfirmed.values() {
+            range.names.remove(name);
+        }
+        Ok(())
     }
 
     /// Like [`Comparison::additions`], as observations. Directories precede their entries.
