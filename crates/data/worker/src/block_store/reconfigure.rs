@@ -142,7 +142,7 @@ fn differences(directory: &Directory, new: &DirectorySpec) -> Vec<String> {
 }
 
 impl Inner {
-    fn existing_directories(&self) -> Vec<Directory> {
+    pub(super) fn existing_directories(&self) -> Vec<Directory> {
         self.state.lock().tiers.directories().filter(|dir| !dir.is_removed()).cloned().collect()
     }
 

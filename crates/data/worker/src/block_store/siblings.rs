@@ -141,7 +141,7 @@ impl Inner {
     /// failure at worst forgets a directory that is being drained.
     pub(super) fn write_siblings(&self, pending: &[&DirectoryConfig]) {
         let (mut list, mut roots) = (Vec::new(), Vec::new());
-        for directory in self.state.lock().tiers.directories().filter(|dir| !dir.is_removed()) {
+        for directory in self.existing_directories() {
             let root = &self.dir(directory.spec.index).root;
             list.push(Sibling::new(root, directory.spec.tier, directory.spec.medium));
             roots.extend((directory.shut.is_none() && !directory.is_lost()).then_some(root.as_path()));
