@@ -46,7 +46,10 @@ impl ShortCircuitRead {
     ///
     /// Errors: I/O errors, `InvalidData` for a checksum mismatch, and `NotConnected` if the lease has expired.
     pub async fn read(&mut self, offset: u64, bytes_max: u64) -> io::Result<Bytes> {
-        let data = self.read_uncounted(offset, bytes_max).await?;
+        let result = self.read_uncounted(offset, bytes_max).await;
+        // The caller requests the rest from the worker, which would take the two parts for a scan and prefetch.
+        self.is_positioned &= result.is_ok();
+        let data = result?;
         self.lease.record_use(length_of(&data), u64::from(self.served.is_none()));
         self.served.get_or_insert(offset..offset).end = offset + length_of(&data);
         Ok(data)

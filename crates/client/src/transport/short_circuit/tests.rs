@@ -7,6 +7,7 @@ use rpc::{
     LeaseSocket, NativeService, Routes, Running, Server, ServerConfig, SystemClock,
 };
 use std::fs::File;
+use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use tempfile::TempDir;
 use testkit::eventually_async;
@@ -20,13 +21,16 @@ const PIECE: u64 = rpc::wire::PIECE_BYTES as u64;
 struct Log {
     leases: usize,
     ranges: Vec<Range<u64>>,
+    positioned_reads: usize,
 }
 
 struct Holder(Arc<Mutex<Log>>);
 
 impl LeaseHolder for Holder {
     fn report_range(&mut self, range: &LeasedRange) {
-        self.0.lock().ranges.push(range.offset..range.offset + range.length);
+        let mut log = self.0.lock();
+        log.ranges.push(range.offset..range.offset + range.length);
+        log.positioned_reads += usize::from(range.positioned);
     }
 }
 
@@ -139,6 +143,24 @@ async fn after_a_missing_piece_the_worker_has_the_earlier_reads_and_gets_no_leas
     assert_eq!(fixture.log.lock().leases, 2);
     fixture.leases.table.lock().release_expired(Instant::now());
     assert!(lease.leased().is_none(), "a replaced lease expires too");
+}
+
+#[tokio::test]
+async fn a_read_that_ends_at_damage_is_counted_but_is_no_part_of_a_scan() {
+    let fixture = Fixture::start(Some(vec![0b011])).await;
+    let _frozen = freeze_time();
+    let lease = fixture.acquire(0).await.expect("the first piece is cached");
+    read(&lease, 0).await;
+    let block = File::options().write(true).open(&fixture.path).expect("the file exists");
+    block.write_all_at(b"damage", PIECE).expect("written");
+    let mut reading = ShortCircuitRead::new(lease.clone(), true);
+    reading.read(0, PIECE).await.expect("the first piece is intact");
+    reading.read(PIECE, PIECE).await.expect_err("the second piece is damaged");
+    drop(reading);
+    assert!(fixture.acquire(2 * PIECE).await.is_none(), "a miss sends the reports");
+    let log = fixture.log.lock();
+    assert_eq!(log.ranges, [0..4, 0..PIECE]);
+    assert_eq!(log.positioned_reads, 1);
 }
 
 #[tokio::test]
