@@ -15,6 +15,16 @@ def cluster(start_cluster, bucket):
     return start_cluster(flags=["--freshness", "strict"])
 
 
+@pytest.fixture
+def delete_name(cluster, bucket, s3):
+    """Maps each deleter to its way of deleting `d/name`."""
+    return {
+        "outside": lambda: bucket.delete("d/name"),
+        "gateway": lambda: s3.delete_object(Bucket="data", Key="d/name"),
+        "command": lambda: cluster.cli("fs", "rm", "/data/d/name"),
+    }
+
+
 @contextlib.contextmanager
 def listing_name_as_prefix(cluster, proxy):
     """Lists /data/d beside the block. The store's response follows the block, and has the prefix `d/name/`."""
@@ -32,28 +42,18 @@ def listing_name_as_prefix(cluster, proxy):
 
 
 @pytest.mark.parametrize("deleter", ["outside", "gateway", "command"])
-def test_a_deleted_file_does_not_become_a_directory(cluster, bucket, proxy, s3, deleter):
+def test_a_deleted_file_does_not_become_a_directory(cluster, proxy, delete_name, deleter):
     assert names(cluster, "/data/d") == ["keep", "name"]
     with listing_name_as_prefix(cluster, proxy):
-        match deleter:
-            case "outside":
-                bucket.delete("d/name")
-            case "gateway":
-                s3.delete_object(Bucket="data", Key="d/name")
-            case "command":
-                cluster.cli("fs", "rm", "/data/d/name")
+        delete_name[deleter]()
     assert known(cluster, "/data/d") == {"keep": 1}
 
 
 @pytest.mark.parametrize("deleter", ["outside", "gateway"])
-def test_a_directory_that_the_deleted_file_has_hidden_appears(cluster, bucket, proxy, s3, deleter):
+def test_a_directory_that_the_deleted_file_has_hidden_appears(cluster, bucket, proxy, delete_name, deleter):
     assert names(cluster, "/data/d") == ["keep", "name"]
     with listing_name_as_prefix(cluster, proxy):
-        match deleter:
-            case "outside":
-                bucket.delete("d/name")
-            case "gateway":
-                s3.delete_object(Bucket="data", Key="d/name")
+        delete_name[deleter]()
         bucket.put("d/name/inner", b"x")
     assert known(cluster, "/data/d") == {"keep": 1, "name": None}
 
