@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The number of members at each released level, starting with level 1. A release appends its level, and the numbers
 /// never change.
 const RELEASED_MEMBER_COUNTS: &[usize] =
-    &[315, 1, 125, 1, 1, 15, 1, 6, 93, 80, 136, 20, 24, 84, 28, 2, 11, 136, 9, 6, 6, 0, 42, 9, 9];
+    &[315, 1, 125, 1, 1, 15, 1, 6, 93, 80, 136, 20, 24, 84, 28, 2, 11, 136, 9, 6, 6, 0, 42, 9, 9, 6];
 
 #[test]
 fn released_levels_gain_nothing() {
