@@ -375,7 +375,7 @@ prepare() {
       prepare_rocksdb static
       printf '%s\n' "$static"
       ;;
-    static-binary | previous-release | fifth-release | fourth-release | third-release | second-release | first-release)
+    static-binary | previous-release | sixth-release | fifth-release | fourth-release | third-release | second-release | first-release)
       prepare_machine build
       prepare_rocksdb any
       if [ "$1" = static-binary ]; then
@@ -388,7 +388,7 @@ prepare() {
       ;;
     *)
       prepare_tool "$1" "wheel," \
-        "static-rocksdb, static-binary, previous-release, fifth-release, fourth-release," \
+        "static-rocksdb, static-binary, previous-release, sixth-release, fifth-release, fourth-release," \
         "third-release, second-release or first-release"
       ;;
   esac

@@ -15,7 +15,7 @@ from launcher import get as get
 from line import Line
 
 # These build an earlier release, so a test that takes one is heavy even without the mark.
-RELEASE_FIXTURES = {"old_binary", "fifth_binary", "third_binary", "recent_binary", "second_binary", "first_binary"}
+RELEASE_FIXTURES = {"old_binary", "sixth_binary", "fifth_binary", "third_binary", "recent_binary", "second_binary", "first_binary"}
 
 
 def pytest_addoption(parser):

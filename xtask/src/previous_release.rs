@@ -14,8 +14,10 @@ pub struct Release {
     variable: &'static str,
 }
 
-/// Release 0.6.0, the starting point of the upgrade tests.
-pub const PREVIOUS: Release = Release { commit: "9dc69249a0e1", variable: "GOOSEFS_OLD_BIN" };
+/// Release 0.7.0, the starting point of the upgrade tests.
+pub const PREVIOUS: Release = Release { commit: "b954a460d20d", variable: "GOOSEFS_OLD_BIN" };
+/// Release 0.6.0, for tests of servers and mounts that lack the features of 0.7.0.
+pub(crate) const SIXTH: Release = Release { commit: "9dc69249a0e1", variable: "GOOSEFS_SIXTH_BIN" };
 /// Release 0.5.0, for tests of the faults that 0.6.0 fixed, and of a cluster at a lower feature level.
 pub(crate) const FIFTH: Release = Release { commit: "260d8260ca49", variable: "GOOSEFS_FIFTH_BIN" };
 /// Release 0.4.0, for tests of the files and behaviour that 0.5.0 replaced.

@@ -176,10 +176,10 @@ def test_it_resumes_after_a_failover(start_training_cache, connect, data_set):
     assert_gains(job.run(1))
 
 
-def test_an_older_worker_costs_nothing_and_its_upgrade_brings_the_gain(start_pair, connect, data_set, old_binary):
+def test_an_older_worker_costs_nothing_and_its_upgrade_brings_the_gain(start_pair, connect, data_set, sixth_binary):
     caches = start_pair(share=1 / 6)
     for cache in caches:
-        with mock.patch.object(cache.cluster, "binary", old_binary):
+        with mock.patch.object(cache.cluster, "binary", sixth_binary):
             cache.cluster.add_workers(1)
     jobs = [TrainingJob(cache.proxy, [connect(cache)], data_set()) for cache in caches]
     assert_costs_no_more(jobs, lambda job: job.measure(1))
@@ -188,13 +188,13 @@ def test_an_older_worker_costs_nothing_and_its_upgrade_brings_the_gain(start_pai
     assert_gains(jobs[0].measure(1))
 
 
-def test_an_older_mount_costs_nothing_and_its_upgrade_brings_the_gain(start_pair, connect, data_set, old_binary):
+def test_an_older_mount_costs_nothing_and_its_upgrade_brings_the_gain(start_pair, connect, data_set, sixth_binary):
     """The older mount does not report the opens that the kernel's pages serve."""
     caches = start_pair()
     jobs = []
     for cache in caches:
         mounts = [connect(cache, "mount", keeps_pages=True)]
-        with mock.patch.object(cache.cluster, "binary", old_binary):
+        with mock.patch.object(cache.cluster, "binary", sixth_binary):
             mounts.append(connect(cache, "mount", keeps_pages=True))
         jobs.append(TrainingJob(cache.proxy, mounts, data_set()))
     assert_costs_no_more(jobs, lambda job: job.measure(1))

@@ -91,10 +91,10 @@ def test_a_command_warns_and_succeeds_while_the_kernel_cannot_forget(user, bucke
     assert done.returncode == 0 and "may use the old names" in done.stderr, done.stderr
 
 
-def test_a_command_warns_and_succeeds_with_the_daemon_of_the_previous_release(user, bucket, old_binary):
+def test_a_command_warns_and_succeeds_with_the_daemon_of_release_0_6(user, bucket, sixth_binary):
     bucket.put("f", b"data")
     subprocess.run(
-        [old_binary, "mount", f"s3://{bucket.name}", "mnt"],
+        [sixth_binary, "mount", f"s3://{bucket.name}", "mnt"],
         env=user.environment,
         cwd=user.home,
         check=True,

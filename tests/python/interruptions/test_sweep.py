@@ -68,8 +68,8 @@ def test_no_interruption_costs_the_next_write(start_sweep, path, interruption):
     check_next_writes(start_sweep(), [each for each in OPERATIONS if each.name.startswith(path)], interruption)
 
 
-def test_the_sweep_finds_that_release_0_6_loses_a_write_to_the_target_of_a_rename(start_sweep, old_binary):
-    sweep = start_sweep(old_binary)
+def test_the_sweep_finds_that_release_0_6_loses_a_write_to_the_target_of_a_rename(start_sweep, sixth_binary):
+    sweep = start_sweep(sixth_binary)
     renames = [operation for operation in OPERATIONS if operation.name == "mount: rename onto a file"]
     outcomes = sweep.run(sweep.plan_next_writes(renames, Interruption.CALLER_DIES))
     assert any(b"<next g>" in losses(outcome) for outcome in outcomes)

@@ -2,7 +2,7 @@
 
 `released/RELEASE` holds that chart's default values, and the access that they granted. Each of its variants has further
 values, and the lines that those added and removed. The files are frozen: a new right needs a new value that is off by
-default. Release 0.6.0 has the values and templates of 0.5.0, whose files therefore pin both.
+default. Releases 0.6.0 and 0.7.0 have the values and templates of 0.5.0, whose files therefore pin them too.
 """
 
 import shutil

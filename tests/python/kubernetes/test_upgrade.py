@@ -10,7 +10,7 @@ from kubernetes.rig import CHART, REPOSITORY
 
 pytestmark = pytest.mark.full
 
-COMMITS = {"0.3.0": "256f532342de", "0.4.0": "821c63cc6967", "0.5.0": "260d8260ca49", "0.6.0": "9dc69249a0e1"}
+COMMITS = {"0.3.0": "256f532342de", "0.4.0": "821c63cc6967", "0.5.0": "260d8260ca49", "0.7.0": "b954a460d20d"}
 
 
 @pytest.fixture

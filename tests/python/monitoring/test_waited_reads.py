@@ -118,19 +118,19 @@ def test_small_files_on_a_mount_count_as_one_read_each(cluster, bucket, proxy):
 
 
 @pytest.mark.parametrize("older", ["masters", "worker"])
-def test_no_share_is_shown_for_the_reads_that_an_older_server_has_counted(tmp_path, old_binary, older):
+def test_no_share_is_shown_for_the_reads_that_an_older_server_has_counted(tmp_path, sixth_binary, older):
     class HeldGroup(Group):
         def settings(self, home):
             return super().settings(home) | {"goosefs.feature.level.hold": level}
 
-    level = supported_level(old_binary)
+    level = supported_level(sixth_binary)
     group = HeldGroup(tmp_path)
     new_binary = group.binary
     (group.directory / "ufs/f").write_bytes(DATA)
     try:
-        group.binary = old_binary if older == "masters" else new_binary
+        group.binary = sixth_binary if older == "masters" else new_binary
         group.form()
-        group.binary = old_binary if older == "worker" else new_binary
+        group.binary = sixth_binary if older == "worker" else new_binary
         group.start_worker("worker", *group.worker_ports)
         group.binary = new_binary
         assert group.run("fs", "cat", "/f") == DATA.decode()

@@ -151,10 +151,10 @@ def test_a_scan_fetches_each_missing_byte_once_in_large_requests(
 
 
 @pytest.mark.parametrize("older", ["client", "worker"])
-def test_partial_blocks_are_read_through_the_worker_if_one_side_is_older(start_cluster, old_binary, older):
+def test_partial_blocks_are_read_through_the_worker_if_one_side_is_older(start_cluster, sixth_binary, older):
     new_binary = os.environ.get("GOOSEFS_BIN", "goosefs")
-    cluster = start_cluster(binary=old_binary if older == "worker" else new_binary)
-    cluster.binary = old_binary if older == "client" else new_binary
+    cluster = start_cluster(binary=sixth_binary if older == "worker" else new_binary)
+    cluster.binary = sixth_binary if older == "client" else new_binary
     check_head(cluster, 2 * MIB)
     assert bytes_through_worker(cluster, lambda: check_head(cluster, 2 * MIB)) == 2 * MIB
     assert worker_metric(cluster, "lent_blocks") == 0

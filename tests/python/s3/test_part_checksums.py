@@ -103,4 +103,4 @@ def test_parts_pass_between_this_release_and_the_previous_one(start_cluster, con
     cluster.binary = old_binary if old == "gateway" else os.environ["GOOSEFS_BIN"]
     with proxy_process(cluster, cluster.address) as (_, port):
         finish(Upload(dataclasses.replace(endpoint, port=port).client(), "k").put(1, FIRST), bucket)
-    assert trailers(proxy) == [False, old == "gateway"]
+    assert trailers(proxy) == [False, True]

@@ -129,6 +129,12 @@ def old_binary():
 
 
 @pytest.fixture(scope="session")
+def sixth_binary():
+    """The binary of release 0.6.0."""
+    return prepare("sixth-release")
+
+
+@pytest.fixture(scope="session")
 def fifth_binary():
     """The binary of release 0.5.0."""
     return prepare("fifth-release")
@@ -140,7 +146,9 @@ def third_binary():
     return prepare("third-release")
 
 
-@pytest.fixture(scope="session", params=["third-release", "fourth-release", "fifth-release", "previous-release"])
+@pytest.fixture(
+    scope="session", params=["third-release", "fourth-release", "fifth-release", "sixth-release", "previous-release"]
+)
 def recent_binary(request):
     """The binary of each release to which a cluster can be rolled back."""
     return prepare(request.param)

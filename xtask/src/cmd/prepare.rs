@@ -15,6 +15,8 @@ const EXIT_UNAVAILABLE: i32 = 69;
 pub enum Prepare {
     /// The latest release
     PreviousRelease,
+    /// Release 0.6.0
+    SixthRelease,
     /// Release 0.5.0
     FifthRelease,
     /// Release 0.4.0
@@ -34,6 +36,7 @@ impl Prepare {
         let root = tree::root()?;
         let binary = match self {
             Prepare::PreviousRelease => previous_release::PREVIOUS.binary(&root)?,
+            Prepare::SixthRelease => previous_release::SIXTH.binary(&root)?,
             Prepare::FifthRelease => previous_release::FIFTH.binary(&root)?,
             Prepare::FourthRelease => previous_release::FOURTH.binary(&root)?,
             Prepare::ThirdRelease => previous_release::THIRD.binary(&root)?,
