@@ -2,7 +2,6 @@
 
 import contextlib
 import os
-import re
 import shutil
 import signal
 import subprocess
@@ -200,51 +199,3 @@ def test_state_that_the_previous_release_holds_stops_the_next_mount(user, uri, o
         fill(user, old)
     with unmounted_but_open(old):
         assert f"process {old.pids[0]}" in user.refusal("mount", uri, "mnt")
-
-
-def test_state_of_the_previous_release_is_found_after_a_move(user, uri, proxy, old_binary):
-    with release(user, old_binary):
-        fill(user, user.mount(uri, "--state-dir", "small"))
-        user.cli("umount", "mnt")
-    (user.home / "small").rename(user.home / "large")
-    mount = user.mount(uri, "--state-dir", "large", "--uid", "1001")
-    assert has_links_and_modes(mount)
-    assert has_cached_file(mount, proxy)
-
-
-@pytest.fixture
-def never_uploaded(user, uri, bucket, old_binary):
-    """Leaves the state of the previous release, with the file `note` only in its cache."""
-    (user.home / "note").write_bytes(b"the only copy")
-    with release(user, old_binary):
-        mount = user.mount(uri)
-        fill(user, mount)
-        variables = {"GOOSEFS_WRITE_TYPE": "MUST_CACHE"}
-        user.run("fs", "copyFromLocal", "note", f"file://{mount.path}/note", variables=variables).check_returncode()
-        user.cli("umount", "mnt")
-    assert bucket.keys() == ["hr/f"]
-
-
-def test_a_file_that_was_never_uploaded_is_named_until_a_mount_can_upload_it(user, uri, bucket, never_uploaded):
-    mount = user.mount(uri, "--read-only")
-    assert '"note" was never uploaded' in mount.output
-    assert (mount / "note").read_bytes() == b"the only copy"
-    user.cli("umount", "mnt")
-    assert "never uploaded" not in user.mount(uri).output
-    assert bucket.get("note") == b"the only copy"
-
-
-def test_a_cache_is_dropped_only_after_its_files_are_uploaded(user, uri, bucket, proxy, never_uploaded):
-    with proxy.refuse("PutObject"):
-        assert '"note"' in user.refusal("mount", uri, "other", "--uid", "1001")
-    mount = user.mount(uri, "--uid", "1001", at="other")
-    assert bucket.get("note") == b"the only copy"
-    assert has_links_and_modes(mount)
-    assert not has_cached_file(mount, proxy)
-
-
-def test_the_printed_command_gives_up_a_file_that_cannot_be_uploaded(user, uri, never_uploaded):
-    flags = ["--uid", "1001", "--read-only"]
-    [command] = re.findall("run: (.*)", user.refusal("mount", uri, "other", *flags))
-    subprocess.run(command, shell=True, check=True)
-    assert '"note" was never uploaded' in user.mount(uri, *flags, at="other").output

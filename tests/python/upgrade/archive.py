@@ -4,7 +4,8 @@ An archive holds the directories of a cluster that was killed, its under stores,
 reported. The family `features` has the state of feature levels up to 12. The family `secured` has that of levels 13 to
 15, some of which needs TLS, `teams` that of levels 16 to 23, `zones` that of level 24, and `claims` that of level 25.
 Each of the two `PARTS` has all the state of its family. The families `mount` and `hosts` have no parts. Each is the
-home directory of a user of `goosefs mount`, and that of `hosts` is shared by two hosts.
+home directory of a user of `goosefs mount`, and that of `hosts` is shared by two hosts. Each other family holds one of
+the situations in `upgrade.situations`.
 """
 
 import json
@@ -24,6 +25,25 @@ CLAIMS_KINDS = ("SHARED", "HEAP")
 # How the mount of a store has ended.
 MOUNT_KINDS = ("UNMOUNTED", "KILLED")
 HOSTS_KIND = "UNMOUNTED"
+# These record behaviour that later releases lack.
+EARLY_FAMILIES = {
+    **dict.fromkeys(["gateway", "small_files", "rights", "unevictable"], ("ROCKS",)),
+    **dict.fromkeys(["state_dir", "never_uploaded"], ("UNMOUNTED",)),
+}
+# The kinds of each family.
+FAMILIES: dict[str, tuple[str, ...]] = {
+    "features": KINDS,
+    "secured": SECURED_KINDS,
+    "teams": TEAMS_KINDS,
+    "zones": ZONES_KINDS,
+    "claims": CLAIMS_KINDS,
+    "mount": MOUNT_KINDS,
+    "hosts": (HOSTS_KIND,),
+    "interrupted": ("ROCKS",),
+    "cached": ("UNMOUNTED",),
+    "put_back": ("UNMOUNTED",),
+    **EARLY_FAMILIES,
+}
 # The first namespace was filled before the last checkpoint, and the second after it.
 PARTS = ("checkpoint", "journal")
 

@@ -66,18 +66,18 @@ def account(binary: str, home: Path, server: Server) -> Iterator[tuple[Account, 
         yield user, proxy
 
 
-def state_prefix(home: Path, bucket: Bucket) -> str:
+def state_prefix(home: Path, bucket: Bucket, store: str | None = None) -> str:
     """Returns the start of a state directory's name since 0.5.0. A release that expects another loses the state."""
-    return f"{bucket.name}-{digest(str(home.resolve() / STATES), uri(bucket), ENDPOINT)}-"
+    return f"{bucket.name}-{digest(str(home.resolve() / STATES), store or uri(bucket), ENDPOINT)}-"
 
 
 def digest(*parts: str) -> str:
     return hashlib.md5("\0".join(parts).encode()).hexdigest()[:16]
 
 
-def rename_for(home: Path, bucket: Bucket) -> None:
+def rename_for(home: Path, bucket: Bucket, store: str | None = None) -> None:
     """Gives the directories of an archive the names that they would have had in `home`."""
-    prefix = state_prefix(home, bucket)
+    prefix = state_prefix(home, bucket, store)
     for parent in (STATES, CACHES):
         for directory in list((home / parent).glob(f"{bucket.name}-*")):
             directory.rename(directory.with_name(prefix + directory.name[len(prefix) :]))

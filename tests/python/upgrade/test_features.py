@@ -35,12 +35,12 @@ def tags(s3, **at):
 
 
 def test_every_release_has_every_archive():
-    assert {"0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"} <= set(archive.releases())
+    assert {"0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0"} <= set(archive.releases())
     assert set(archive.releases("secured")) == set(archive.releases()) - {"0.2.0"}
     assert set(archive.releases("teams")) == set(archive.releases()) - {"0.2.0", "0.3.0"}
     for family in ["zones", "mount"]:
         assert set(archive.releases(family)) >= set(archive.releases()) - {"0.2.0", "0.3.0", "0.4.0"}
-    for family in ["claims", "hosts"]:
+    for family in ["claims", "hosts", "interrupted", "cached", "put_back"]:
         assert set(archive.releases(family)) >= set(archive.releases()) - {"0.2.0", "0.3.0", "0.4.0", "0.5.0"}
     for release in archive.releases():
         assert all(archive.path(release, kind).stat().st_size <= archive.BYTES_MAX for kind in archive.KINDS)

@@ -1,6 +1,6 @@
 """Writes the fixtures of a release with that release's binary. Run it in tests/python:
 
-    python -m upgrade.write RELEASE /path/to/goosefs
+    python -m upgrade.write RELEASE /path/to/goosefs [FAMILY ...]
 
 It needs FUSE, which is the only way to create symbolic links, and Java for ZooKeeper. The home directory of
 two hosts needs root and bindfs.
@@ -18,8 +18,8 @@ from conftest import eventually
 from fuse.mount import Mount, why_unavailable
 from s3.gateway import MIB, Upload, read
 from stores.s3 import Bucket, Server
-from upgrade import archive, claims_part, mount_records, store_mount, teams_part, zones_part
-from upgrade.archive import BACKUP, CENTURY, FIRST_PART, KINDS, PARTS, STORES, USER, Json
+from upgrade import archive, claims_part, mount_records, situations, store_mount, teams_part, zones_part
+from upgrade.archive import BACKUP, CENTURY, FIRST_PART, PARTS, STORES, USER, Json
 from upgrade.secured_group import ACTIVE_WORKER, MovableGroup
 from upgrade.secured_part import SecuredPart
 from upgrade.servers import Servers, Settings, find_program, local, shared, start_gateway, store_uri
@@ -45,6 +45,8 @@ STORE_FILES = {
     "usage": "u" * 1000,
 }
 DRAFTS = "/.goosefs.system/drafts"
+# `recovery` is the log of a mount, which is not an archive.
+DEFAULT_FAMILIES = [*(it for it in archive.FAMILIES if it not in archive.EARLY_FAMILIES), "recovery"]
 
 
 class Part:
@@ -199,7 +201,8 @@ def write_parts(directory: Path, cli: Callable[..., str], write_part: Callable[[
     cli("fsadmin", "journal", "checkpoint")
     checkpointed = metastore_files(directory)
     expected[after] = write_part(after)
-    assert metastore_files(directory) == checkpointed, "the second part must be only in the journal"
+    changed = metastore_files(directory).items() ^ checkpointed.items()
+    assert not changed, f"the second part must be only in the journal, but these files have changed: {changed}"
     return expected
 
 
@@ -272,10 +275,38 @@ def write_claims(binary: str, zookeeper_port: int | None, settings: Settings, bu
         archive.pack(directory, expected, target)
 
 
+def write_family(release: str, binary: str, family: str, store: Server, zookeeper_port: int) -> None:
+    if family == "recovery":
+        mount_records.write(binary, archive.FIXTURES / release / "mount-records.bin")
+        return
+    for kind in archive.FAMILIES[family]:
+        bucket = Bucket(store)
+        target = archive.path(release, kind, family)
+        match family:
+            case "features":
+                write(binary, kind, zookeeper_port, target)
+            case "secured":
+                write_secured(kind, bucket, target)
+            case "teams":
+                write_teams(binary, kind, {}, bucket, target)
+            case "zones":
+                write_zones(binary, kind, {}, bucket, target)
+            case "claims":
+                write_claims(binary, zookeeper_port if kind == "SHARED" else None, {}, bucket, target)
+            case "mount":
+                store_mount.write(binary, kind, bucket, target)
+            case "hosts":
+                store_mount.write_hosts(binary, bucket, target)
+            case _:
+                situations.write(binary, family, bucket, target)
+        print(f"{target}: {target.stat().st_size} bytes")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("release", help="the name of the fixtures' directory, such as 0.3.0")
     parser.add_argument("binary", type=find_program, help="the goosefs binary of that release")
+    parser.add_argument("families", nargs="*", choices=[*DEFAULT_FAMILIES, *archive.EARLY_FAMILIES])
     arguments = parser.parse_args()
     if reason := why_unavailable():
         parser.error(reason)
@@ -285,25 +316,8 @@ def main() -> None:
         Server("moto", Path(directory)) as store,
         ZooKeeper(Path(directory) / "zookeeper") as zookeeper,
     ):
-        for kind in KINDS:
-            target = archive.path(arguments.release, kind)
-            write(arguments.binary, kind, zookeeper.port, target)
-            print(f"{target}: {target.stat().st_size} bytes")
-        for kind in archive.SECURED_KINDS:
-            write_secured(kind, Bucket(store), archive.path(arguments.release, kind, "secured"))
-        for kind in archive.TEAMS_KINDS:
-            write_teams(arguments.binary, kind, {}, Bucket(store), archive.path(arguments.release, kind, "teams"))
-        for kind in archive.ZONES_KINDS:
-            write_zones(arguments.binary, kind, {}, Bucket(store), archive.path(arguments.release, kind, "zones"))
-        for kind in archive.CLAIMS_KINDS:
-            port = zookeeper.port if kind == "SHARED" else None
-            write_claims(arguments.binary, port, {}, Bucket(store), archive.path(arguments.release, kind, "claims"))
-        for kind in archive.MOUNT_KINDS:
-            store_mount.write(arguments.binary, kind, Bucket(store), archive.path(arguments.release, kind, "mount"))
-        store_mount.write_hosts(
-            arguments.binary, Bucket(store), archive.path(arguments.release, archive.HOSTS_KIND, "hosts")
-        )
-    mount_records.write(arguments.binary, archive.FIXTURES / arguments.release / "mount-records.bin")
+        for family in arguments.families or DEFAULT_FAMILIES:
+            write_family(arguments.release, arguments.binary, family, store, zookeeper.port)
 
 
 if __name__ == "__main__":
