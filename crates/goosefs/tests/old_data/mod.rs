@@ -1,9 +1,10 @@
 //! Starts masters and a worker of this release on directories written by earlier releases, and checks every file and
 //! block.
 //!
-//! `fixtures/<release>/<metastore>.tar.gz` holds the state of a killed `goosefs local`, and `GROUP.tar.gz` that of
+//! `fixtures/<release>/<metastore>.tar.gz` holds the state of a killed `goosefs local`, and `GROUP*.tar.gz` that of
 //! three masters and a worker. CONTRIBUTING.md describes when and how to add fixtures.
 
+mod digests;
 mod group;
 
 use crate::support::{path, read_all};
