@@ -28,7 +28,7 @@ mod store_upload;
 
 pub use attributes::{Change, Time, XattrMode};
 pub use draft::{Begin, Commit, Condition, Draft};
-pub use entry::{Entry, Lookup};
+pub use entry::{Dating, Entry, Lookup};
 pub use error::FileError;
 #[doc(hidden)]
 pub use list::SharedPage;

@@ -43,6 +43,14 @@ pub struct Entry {
     pub stored: Option<UnixMs>,
     /// Whether `stored` is the time at which GooseFS wrote the object, instead of one that the store reported.
     pub is_stored_estimated: bool,
+    /// When the content got its path: by a write, or by a rename of the entry or of a directory above it. This is the
+    /// time of an S3 object. Masters up to release 0.7.0 report the modification time.
+    pub key_time: UnixMs,
+    /// Whether this is a directory of a bucket that still has the time of its load. See [`Files::dated_directory`].
+    pub is_undated: bool,
+    /// Whether this is a directory whose listing is older than its freshness allows, so that its times may be too. Only
+    /// lookups and listings set it.
+    pub is_listing_due: bool,
     /// Whether this is a table's log directory or an entry of it, which each lookup checks in the under store. Do not
     /// cache such an entry. Only lookups and listings set it.
     pub is_in_table_log: bool,
@@ -65,6 +73,15 @@ pub struct Lookup {
     pub access: Option<Right>,
 }
 
+/// The way in which [`Files::dated_directory`] finds a time.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Dating {
+    /// From one page of the objects below the directory. Loads no names.
+    Objects,
+    /// From the directory's listing, which then also serves the caller's next listing. Renews one that is due.
+    Listing,
+}
+
 impl Files {
     /// Returns the entry at `path` with the configured freshness. Does not follow symbolic links.
     pub async fn entry(&self, path: &GfsPath) -> Result<Entry> {
@@ -74,6 +91,28 @@ impl Files {
     /// Like [`Files::entry`], with options.
     pub async fn entry_with(&self, path: &GfsPath, options: Lookup) -> Result<Entry> {
         self.request_entry("look up", path.as_str(), self.lookup_request(path, options)).await
+    }
+
+    /// Returns the entry of a directory, with times from the objects below it. A bucket lists directories without times.
+    ///
+    /// Cost: no request to the under store, unless the directory [is undated](Entry::is_undated) or its listing is due.
+    /// It stays undated while the store fails.
+    pub async fn dated_directory(&self, path: &GfsPath, dating: Dating) -> Result<Entry> {
+        let dating = match dating {
+            Dating::Objects => wire::lookup_request::Dating::Objects,
+            Dating::Listing => wire::lookup_request::Dating::Listing,
+        };
+        let request = LookupRequest { dating: dating.into(), ..self.lookup_request(path, Lookup::default()) };
+        self.request_entry("look up", path.as_str(), request).await
+    }
+
+    /// Returns `entry`, or its [dated](Files::dated_directory) form if it is undated and can still be looked up.
+    pub async fn with_date(&self, entry: Entry, dating: Dating) -> Entry {
+        if !entry.is_undated {
+            return entry;
+        }
+        let dated = Box::pin(self.dated_directory(&entry.status.path, dating)).await;
+        dated.ok().filter(|dated| dated.inode == entry.inode).unwrap_or(entry)
     }
 
     /// Returns a handle whose lookups announce that the caller reads the file next. A small, uncached object is then
@@ -92,6 +131,7 @@ impl Files {
             kms_key_id: String::new(),
             will_read: self.will_read,
             opening: None,
+            dating: wire::lookup_request::Dating::None.into(),
             wants_grant: self.will_read || options.access == Some(Right::READ),
         }
     }
@@ -115,6 +155,7 @@ impl Entry {
         Ok(Entry {
             origin: FileId::from_wire(entry.origin).unwrap_or(status.file),
             patch_origin: FileId::from_wire(entry.patch_origin).unwrap_or(status.file),
+            key_time: entry.key_time_unix_ms.map_or(status.modified, UnixMs),
             status,
             inode: InodeId(entry.inode),
             parent: entry.parent.map(InodeId),
@@ -126,6 +167,8 @@ impl Entry {
             stable_for: Duration::from_millis(entry.stable_for_ms.into()),
             stored: entry.stored_unix_ms.map(UnixMs),
             is_stored_estimated: entry.is_stored_estimated,
+            is_undated: entry.is_undated,
+            is_listing_due: entry.is_listing_due,
             is_in_table_log: entry.is_in_table_log,
             acl,
             storage: entry.storage.into_iter().collect(),

@@ -30,6 +30,9 @@ impl Entry {
             stable_for,
             stored,
             is_stored_estimated,
+            key_time,
+            is_undated,
+            is_listing_due,
             is_in_table_log,
             acl,
             storage,
@@ -49,6 +52,9 @@ impl Entry {
             stable_for_ms: u32::try_from(stable_for.as_millis()).unwrap_or(u32::MAX),
             stored_unix_ms: stored.map(|time| time.0),
             is_stored_estimated: *is_stored_estimated,
+            key_time_unix_ms: (*key_time != status.modified).then_some(key_time.0),
+            is_undated: *is_undated,
+            is_listing_due: *is_listing_due,
             is_in_table_log: *is_in_table_log,
             storage: storage.clone().into_iter().collect(),
             uses_kms_key: false,
@@ -170,7 +176,7 @@ mod tests {
             (inode, changed, accessed, implicit, stable_ms) in any::<(u64, i64, i64, bool, u16)>(),
             stored in option::of(any::<i64>()),
             is_stored_estimated in any::<bool>(),
-            is_in_table_log in any::<bool>(),
+            (is_in_table_log, key_time, is_undated, is_listing_due) in any::<(bool, Option<i64>, bool, bool)>(),
             acl in option::of("u:[a-z]{1,4}:[0-7],g::[0-7],m::7(,d:u::7,d:g::[0-7],d:o::0)?"),
             parent in any::<Option<u64>>(),
             etag in option::of(".{0,6}"),
@@ -188,7 +194,8 @@ mod tests {
                 origin: status.file,
                 storage: headers.clone().unwrap_or_default(),
                 patch_origin: if implicit { status.file } else { ContainerId(1).file() },
-                status, etag, headers, implicit, is_stored_estimated, is_in_table_log,
+                key_time: key_time.map_or(status.modified, UnixMs),
+                status, etag, headers, implicit, is_stored_estimated, is_in_table_log, is_undated, is_listing_due,
             }
         }
     }

@@ -21,7 +21,7 @@ use proto::admin::{
     ListEntriesRequest, ListEntriesResponse, LookupInodeRequest, LookupRequest, MakeDirectoryRequest,
     MakeSymlinkRequest, RemoveEntryRequest, RemovePlaceholderRequest, RenameEntryRequest, StagingDirectoryRequest,
     StagingDirectoryResponse, SummarizeRequest, SummarizeResponse, change_xattr_request, file_system_server,
-    list_entries_request, lookup_request::View, opening,
+    list_entries_request, lookup_request::Dating, lookup_request::View, opening,
 };
 use proto::convert::{self, operation_id::from_admin};
 use proto::grpc::file::FileSystemMasterCommonPOptions;
@@ -71,10 +71,12 @@ impl file_system_server::FileSystem for Files {
         let mut stability = Stability::new(&self.fs, Freshness::Once);
         let stable_for_ms = found.as_ref().map_or(0, |status| stability.stable_for_ms(status));
         let is_in_table_log = found.as_ref().is_ok_and(|status| stability.is_in_table_log(status));
+        let is_listing_due = found.as_ref().is_ok_and(|status| stability.is_listing_due(status));
         let mut response = entry_response(self.fs.shared(), found)?;
         if let Some(entry) = &mut response.get_mut().entry {
             entry.stable_for_ms = stable_for_ms;
             entry.is_in_table_log = is_in_table_log;
+            entry.is_listing_due = is_listing_due;
         }
         Ok(response)
     }
@@ -270,6 +272,9 @@ impl Files {
             let answer = answer.as_ref();
             let object = ObjectRead { opening, preview: answer };
             let lookup = match view {
+                View::Entry if request.dating() != Dating::None => {
+                    self.fs.dated_status(principal, &path, fresh, request.dating() == Dating::Listing).boxed()
+                }
                 View::Object => self.fs.object_status(principal, &path, fresh, object).boxed(),
                 View::Entry | View::Marker => self.fs.status(principal, &path, fresh).boxed(),
             };
@@ -284,6 +289,7 @@ impl Files {
             let is_in_table_log = stability.is_in_table_log(&status);
             let uses_kms_key = !request.kms_key_id.is_empty() && self.fs.uses_kms_key(&status, &request.kms_key_id)?;
             let mut entry = Entry { stable_for_ms, is_in_table_log, uses_kms_key, ..entry(self.fs.shared(), &status) };
+            entry.is_listing_due = stability.is_listing_due(&status);
             if let Some(began_ms) = grant_time
                 && let Some(info) = &mut entry.info
             {

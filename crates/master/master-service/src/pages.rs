@@ -33,6 +33,7 @@ struct Inputs {
     lists_blocks: bool,
     stable_for_ms: u32,
     is_in_table_log: bool,
+    is_listing_due: bool,
 }
 
 /// Returns the response for a page that has passed the checks of permissions and freshness.
@@ -104,6 +105,7 @@ impl Inputs {
             lists_blocks: status.spot.inode.file().is_some_and(lists_blocks),
             stable_for_ms: stability.stable_for_ms(&status),
             is_in_table_log: stability.is_in_table_log(&status),
+            is_listing_due: stability.is_listing_due(&status),
             status,
         }
     }
@@ -111,14 +113,15 @@ impl Inputs {
     /// Builds the entry without its blocks. It has no access to the master's state, which the digest does not cover.
     fn entry(&self) -> Entry {
         let entry = entry_with(self.numbers, info_in_context(self.context, &self.status), &self.status);
-        Entry { stable_for_ms: self.stable_for_ms, is_in_table_log: self.is_in_table_log, ..entry }
+        let Inputs { stable_for_ms, is_in_table_log, is_listing_due, .. } = *self;
+        Entry { stable_for_ms, is_in_table_log, is_listing_due, ..entry }
     }
 
     /// Replaces the content of `out`. The patterns name every field, so that a new one cannot be overlooked.
     fn encode(&self, out: &mut Vec<u8>) {
-        let Inputs { status, context, numbers, lists_blocks, stable_for_ms, is_in_table_log } = self;
+        let Inputs { status, context, numbers, lists_blocks, stable_for_ms, is_in_table_log, is_listing_due } = self;
         let Status { spot, mount, write_type } = status;
-        let ResolvedInode { inode, path, key, parent: _, name: _, mount: _ } = spot;
+        let ResolvedInode { inode, path, key, parent: _, name: _, mount: _, renamed_above } = spot;
         let InfoContext { hides_store, is_rate_limited } = context;
         let InodeNumbers { own, parent } = numbers;
         inode.write_to(out);
@@ -126,10 +129,11 @@ impl Inputs {
             out.extend_from_slice(&text.len().to_le_bytes());
             out.extend_from_slice(text.as_bytes());
         }
-        for number in [*own, *parent, mount.id.0, u64::from(*stable_for_ms)] {
+        let renamed_above = renamed_above.map_or(0, |time| time.0.cast_unsigned());
+        for number in [*own, *parent, mount.id.0, u64::from(*stable_for_ms), renamed_above] {
             out.extend_from_slice(&number.to_le_bytes());
         }
-        out.extend([*hides_store, *is_rate_limited, *lists_blocks, *is_in_table_log].map(u8::from));
+        out.extend([*hides_store, *is_rate_limited, *lists_blocks, *is_in_table_log, *is_listing_due].map(u8::from));
     }
 }
 

@@ -19,7 +19,7 @@ use types::{
 };
 
 /// The highest feature level that this release supports. A feature level is a version of the apply logic.
-pub const MAX_FEATURE_LEVEL: u32 = 26;
+pub const MAX_FEATURE_LEVEL: u32 = 27;
 /// The feature level of a new journal, regardless of the release that created it. [`RaiseRules`] raises it.
 pub const FIRST_FEATURE_LEVEL: u32 = 1;
 /// From this level, requesting a persist that is waiting for a retry cancels the retry delay.
@@ -105,6 +105,8 @@ pub const LEVEL_STORE_IDENTITY: u32 = 25;
 pub const LEVEL_LEADERSHIPS: u32 = 26;
 /// From this level, a rename advances the change time of the entry that it moves, and so does an outside overwrite.
 pub const LEVEL_RENAME_TIMES: u32 = 26;
+/// From this level, a file records when its content got its key, and a loaded directory's times follow its new names.
+pub const LEVEL_KEY_TIMES: u32 = 27;
 
 /// The ids that the leader reserves for the inodes that an entry may create: `count` inode ids starting at `inode`, and
 /// `count` containers starting at `container`. A rejected entry consumes them too.

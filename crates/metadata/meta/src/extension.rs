@@ -78,6 +78,9 @@ pub struct Extension {
     /// `changed`, whose distance from the modification time shows that a user has set that time. Set from
     /// [`crate::LEVEL_RENAME_TIMES`] on.
     pub renamed: Option<UnixMs>,
+    /// When a file's content got its name, if the other times may no longer show that. Set from
+    /// [`crate::LEVEL_KEY_TIMES`] on.
+    pub key_time: Option<UnixMs>,
 }
 
 /// The former location of a replaced generation, and the cluster age at which it was replaced.
@@ -116,6 +119,7 @@ pub(crate) enum Field {
     Claimant(SessionId),
     StoreDirectory(u64),
     Renamed(UnixMs),
+    KeyTime(UnixMs),
 }
 
 impl Extension {
@@ -126,8 +130,8 @@ impl Extension {
 
     /// Returns whether a user loses nothing but rights if the inode is dropped and loaded again.
     pub(crate) fn is_reloadable(&self) -> bool {
-        let without_times =
-            Extension { changed: None, renamed: None, store_time: None, follows_time: false, ..self.clone() };
+        let without_changes = Extension { changed: None, renamed: None, key_time: None, ..self.clone() };
+        let without_times = Extension { store_time: None, follows_time: false, ..without_changes };
         let without_rights = Extension { acl: Acl::EMPTY, rights_table: None, follows_store: false, ..without_times };
         Extension { headers: None, dropped_name: None, patch_origin: None, claimant: None, ..without_rights } == *UNSET
     }
@@ -160,6 +164,7 @@ impl Extension {
             self.claimant.map(Field::Claimant),
             self.store_directory.map(Field::StoreDirectory),
             self.renamed.map(Field::Renamed),
+            self.key_time.map(Field::KeyTime),
         ];
         fields.into_iter().flatten().collect()
     }
@@ -189,6 +194,7 @@ impl Extension {
             Field::Claimant(session) => self.claimant = Some(session),
             Field::StoreDirectory(identity) => self.store_directory = Some(identity),
             Field::Renamed(time) => self.renamed = Some(time),
+            Field::KeyTime(time) => self.key_time = Some(time),
             Field::Acl(acl) => self.acl = acl,
             Field::AncestorAcls(acls) => {
                 if let Some(retention) = &mut self.retention {
@@ -235,6 +241,7 @@ impl Inode {
         if self.extension.is_some() {
             self.extend(|extension| {
                 extension.changed = None;
+                extension.key_time = None;
                 extension.follows_time = false;
             });
         }

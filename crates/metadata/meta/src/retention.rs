@@ -231,7 +231,8 @@ fn detached_generation(read: &dyn Read, file: InodeId) -> Result<Option<Status>,
     let Some((parent, name, inode)) = last else { return Ok(None) };
     let Some(inode) = place.retired(&inode, AgeMs(0), false).map(Arc::new) else { return Ok(None) };
     let Placement { path, mount, key } = place.placement;
-    let spot = ResolvedInode { inode, parent, name: Some(name), path, mount, key: key.as_str().into() };
+    let spot =
+        ResolvedInode { inode, parent, name: Some(name), path, mount, key: key.as_str().into(), renamed_above: None };
     Ok(find_mount(read, mount)?.map(|mount| Status { spot, mount, write_type: None }))
 }
 

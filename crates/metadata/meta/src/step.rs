@@ -327,7 +327,11 @@ impl<'r> Step<'_, 'r> {
         change: impl FnOnce(&mut Inode),
     ) -> Result<(), StoreError> {
         let changed = self.has_native_service().then_some(self.wall);
+        let has_key_times = self.has_key_times();
         self.edit(target, |inode| {
+            if has_key_times {
+                inode.set_key_time(inode.key_time());
+            }
             change(inode);
             inode.extend(|extension| extension.changed = changed);
         })
@@ -487,6 +491,9 @@ impl<'r> Step<'_, 'r> {
         let is_rename = !crate::SystemDirectory::contains(&entry.path);
         if is_rename && self.counters.rules >= crate::LEVEL_RENAME_TIMES {
             moved.extend(|extension| extension.renamed = Some(self.wall));
+        }
+        if is_rename && self.has_key_times() {
+            moved.set_key_time(self.wall);
         }
         change(moved);
         let place = Parent { parent: to.inode.id, name: name.clone() };

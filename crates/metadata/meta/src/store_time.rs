@@ -5,8 +5,11 @@
 //! seconds, the precision of a HEAD, and a reported time never moves back, so a lagging listing cannot undo a lookup.
 //!
 //! A directory in a bucket has no time of its own. It takes the newest time among its marker and its known entries.
+//!
+//! An S3 client expects the *key time*: when the content got its key. Unlike the modification time, it advances at a
+//! rename, and users cannot set it.
 
-use crate::entry::{LEVEL_STORE_TIMES, UfsEntry};
+use crate::entry::{LEVEL_KEY_TIMES, LEVEL_STORE_TIMES, UfsEntry};
 use crate::record::Inode;
 use crate::step::Step;
 use crate::store::StoreError;
@@ -54,7 +57,40 @@ impl StoreTime {
     }
 }
 
+impl ResolvedInode {
+    /// Returns when the content got its key: by a write, or by a rename of the inode or of a directory above it.
+    pub fn key_time(&self) -> UnixMs {
+        let own = self.inode.key_time();
+        self.renamed_above.map_or(own, |renamed| renamed.max(own))
+    }
+}
+
 impl Inode {
+    /// Returns when the content got this inode's name. Without a recorded time, the other times give the closest one.
+    pub(crate) fn key_time(&self) -> UnixMs {
+        let extension = self.extension();
+        if let Some(recorded) = extension.key_time {
+            return recorded;
+        }
+        let stored = self.modified_in_store();
+        // Setting the modification time also sets the change time, and usually the access time.
+        let written = match extension.changed {
+            Some(changed) if extension.accessed.is_some() => stored.unwrap_or(changed),
+            Some(_) => stored.unwrap_or(self.modified),
+            None => self.modified,
+        };
+        // `renamed` may be the late discovery of an overwrite. A bucket has the exact time of both.
+        let renamed = if self.has_etag() { extension.renamed.min(stored) } else { extension.renamed };
+        renamed.map_or(written, |renamed| renamed.max(written))
+    }
+
+    /// Records the key time of a file. It lasts until the content changes.
+    pub(crate) fn set_key_time(&mut self, time: UnixMs) {
+        if !self.is_directory() {
+            self.extend(|extension| extension.key_time = Some(time));
+        }
+    }
+
     /// Returns the time of a persisted file's object, or of a directory whose entries only loads have changed.
     pub fn modified_in_store(&self) -> Option<UnixMs> {
         let Some(file) = self.file() else { return self.has_loaded_time().then_some(self.modified) };
@@ -177,6 +213,38 @@ impl Step<'_, '_> {
         self.counters.rules >= LEVEL_STORE_TIMES
     }
 
+    /// Returns whether the feature level is at least [`LEVEL_KEY_TIMES`].
+    pub fn has_key_times(&self) -> bool {
+        self.counters.rules >= LEVEL_KEY_TIMES
+    }
+
+    /// Applies a time that the store reported. A directory's first time also replaces the time of its load as the
+    /// change time.
+    pub fn follow_time(&mut self, target: &ResolvedInode, time: UnixMs) -> Result<(), StoreError> {
+        let has_key_times = self.has_key_times();
+        self.edit(target, |inode| {
+            let is_first = has_key_times && inode.is_undated() && inode.extension().changed.is_none();
+            inode.follow_time(time);
+            if is_first {
+                inode.extend(|extension| extension.changed = None);
+            }
+        })
+    }
+
+    /// Dates the directory `resolved` after a load has added names to it. `resolved` has its state from before the load.
+    ///
+    /// If the directory was fully loaded, another program has created the names. Programs that cache a listing notice
+    /// that only by the directory's times, so both move, even if the store reports no later time.
+    pub fn date_new_names(&mut self, resolved: &Resolved, newest: Option<UnixMs>) -> Result<(), StoreError> {
+        self.date_directories(resolved, newest)?;
+        let before = resolved.last();
+        if !self.has_key_times() || !before.inode.directory().is_some_and(|directory| directory.loaded) {
+            return Ok(());
+        }
+        let next = UnixMs(before.inode.modified.0.saturating_add(1));
+        self.edit_attributes(before, |inode| inode.adopt_time(inode.modified.max(newest.unwrap_or(next)).max(next)))
+    }
+
     /// Records the time of a file's new object: the one that the store `reported`, or else the current time.
     pub fn record_store_time(&mut self, file: &ResolvedInode, reported: Option<UnixMs>) -> Result<(), StoreError> {
         if !self.has_store_times() {
@@ -193,7 +261,7 @@ impl Step<'_, '_> {
             if directory.mount != resolved.mount.id || directory.inode.time_change_to(time).is_none() {
                 break;
             }
-            self.edit(directory, |inode| inode.follow_time(time))?;
+            self.follow_time(directory, time)?;
         }
         Ok(())
     }

@@ -8,7 +8,7 @@ use crate::reject::Reject;
 use crate::store::{Family, Read, StoreError};
 use crate::txn::{Txn, fetch, missing};
 use std::sync::Arc;
-use types::{GfsPath, InodeId, LogIndex, MountId, Name, PathError, Right, Text, WriteType};
+use types::{GfsPath, InodeId, LogIndex, MountId, Name, PathError, Right, Text, UnixMs, WriteType};
 
 /// The extended attribute of a directory that sets the default write type of new files below it.
 pub const INNER_WRITE_TYPE: &str = "innerWriteType";
@@ -60,6 +60,8 @@ pub struct ResolvedInode {
     /// `/`, except that the key of a mount's root is empty.
     pub mount: MountId,
     pub key: Text,
+    /// The time of the latest rename of a directory above the inode.
+    pub renamed_above: Option<UnixMs>,
 }
 
 impl ResolvedInode {
@@ -76,7 +78,8 @@ impl ResolvedInode {
             (None, Some(key)) => (self.mount, Text::from(key.as_str())),
             (None, None) => (self.mount, self.child_key(&name, inode.is_directory())),
         };
-        ResolvedInode { parent: self.inode.id, path, name: Some(name), mount, key, inode }
+        let renamed_above = self.renamed_above.max(self.inode.extension().renamed);
+        ResolvedInode { parent: self.inode.id, path, name: Some(name), mount, key, inode, renamed_above }
     }
 
     /// Returns the store key of the entry `name` of this directory, assuming that the entry does not override it.
@@ -211,7 +214,8 @@ pub(crate) fn walk(read: &dyn Read, caller: &Caller, path: &GfsPath) -> Result<R
 fn root(read: &dyn Read, path: GfsPath) -> Result<ResolvedInode, OpError> {
     let inode = inode_at(read, &place_key(ABOVE_ROOT, None))?;
     let inode = inode.ok_or_else(|| Reject::Refused("this cluster is not formatted yet".to_owned()))?;
-    Ok(ResolvedInode { inode, parent: ABOVE_ROOT, name: None, key: empty_key(&path), path, mount: ROOT_MOUNT })
+    let key = empty_key(&path);
+    Ok(ResolvedInode { inode, parent: ABOVE_ROOT, name: None, key, path, mount: ROOT_MOUNT, renamed_above: None })
 }
 
 /// Returns the empty key of the mount root at `path`. The key is a slice of the path's text, so that the keys of

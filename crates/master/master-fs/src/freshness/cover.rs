@@ -133,7 +133,7 @@ impl FileSystem {
             if plan.may_list_ahead
                 && !scope.is_recursive
                 && let Some(page) = &page
-                && let Err(error) = page.date_new_directories(&scope).await
+                && let Err(error) = page.date_new_directories(&directory).await
             {
                 tracing::debug!(%path, %error, "cannot find the times of new subdirectories");
             }

@@ -5,6 +5,7 @@
 //! lookup of a file in a writable namespace.
 
 use super::bound::{Demand, Freshness, RENEWAL_DIVISOR};
+use super::load::is_loaded;
 use super::recheck::{is_backed_by_store, position_of};
 use crate::FileSystem;
 use master_shared::conventions::{may_hold_log, table_of};
@@ -70,6 +71,12 @@ impl<'a> Stability<'a> {
             return is_strict();
         }
         *self.log_directories.entry(status.spot.parent).or_insert_with(is_strict)
+    }
+
+    /// Returns whether an entry is a directory whose times are older than its listing may be.
+    pub fn is_listing_due(&self, status: &Status) -> bool {
+        // Files skip the demand, whose clock all threads share.
+        !self.is_key_listing && is_loaded(status) && self.fs.is_listing_due(status, self.fs.demand(self.fresh))
     }
 
     /// Returns the time until a lookup of the entry would start a request to the store, even in the background.

@@ -2,6 +2,7 @@
 //!
 //! The record is bounded, and losing any of it only causes a recheck.
 
+use super::directory_times::Dating;
 use super::due::{Due, DueTimes};
 use super::list_ahead::Walks;
 use super::markers::Marker;
@@ -40,6 +41,7 @@ pub struct SyncTimes {
     /// The key includes the mount, because a later one at the same path has another store.
     missing: Table<(MountId, GfsPath), Monotonic>,
     markers: Table<InodeId, Marker>,
+    datings: Table<InodeId, Dating>,
     /// The keys that have no inode, by directory and position.
     omitted: Table<InodeId, BTreeMap<String, Omitted>>,
     /// The applied index at earlier times, oldest first.
@@ -107,6 +109,11 @@ impl SyncTimes {
     /// Runs `query` on the listed ranges of a directory, if it has any.
     pub(super) fn ranges<T>(&self, directory: InodeId, query: impl FnOnce(&Ranges) -> Option<T>) -> Option<T> {
         query(self.listed.read().get(&directory)?)
+    }
+
+    /// Reads or changes the record of a directory's dating.
+    pub(super) fn dating<T>(&self, directory: InodeId, access: impl FnOnce(&mut Dating) -> T) -> T {
+        access(self.datings.write().entry(directory, |_| 1))
     }
 
     pub(super) fn marker(&self, directory: InodeId) -> Option<Marker> {

@@ -25,6 +25,14 @@ const CHANGES: &[(&str, Change)] = &[
     ("stable_for_ms", |it| it.stable_for_ms = 9),
     ("stored_unix_ms", |it| extend(it, |extension| extension.store_time = Some(StoreTime::Reported(9)))),
     ("is_stored_estimated", |it| extend(it, |extension| extension.store_time = Some(StoreTime::Estimated(1)))),
+    ("key_time_unix_ms", |it| extend(it, |extension| extension.key_time = Some(UnixMs(9)))),
+    ("key_time_unix_ms", |it| it.status.spot.renamed_above = Some(UnixMs(i64::MAX))),
+    ("is_undated", |it| {
+        inode(it).node = Node::Directory(Directory::default());
+        extend(it, |extension| extension.store_time = Some(StoreTime::Estimated(1)));
+        extend(it, |extension| extension.follows_time = true);
+    }),
+    ("is_listing_due", |it| it.is_listing_due = true),
     ("is_in_table_log", |it| it.is_in_table_log = true),
     ("file_id", |it| inode(it).container = ContainerId(9)),
     ("name", |it| it.status.spot.path = path("/data/d/other")),
@@ -146,6 +154,7 @@ fn changed(change: Change) -> Inputs {
         path: path("/data/d/f"),
         mount: mount.id,
         key: "d/f".into(),
+        renamed_above: None,
     };
     let mut inputs = Inputs {
         status: Status { spot, mount: Arc::new(mount), write_type: None },
@@ -154,6 +163,7 @@ fn changed(change: Change) -> Inputs {
         lists_blocks: false,
         stable_for_ms: 0,
         is_in_table_log: false,
+        is_listing_due: false,
     };
     change(&mut inputs);
     inputs

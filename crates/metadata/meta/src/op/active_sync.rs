@@ -96,6 +96,6 @@ fn insert(step: &mut Step<'_, '_>, resolved: &Resolved, found: &UfsEntry) -> Out
     step.mark_persisted(&resolved.spots)?;
     step.link(resolved.last(), &resolved.missing[0], inode);
     step.edit_directory(resolved.last(), |directory| directory.add_entries(1, found.directory))?;
-    step.date_directories(resolved, found.modified)?;
+    step.date_new_names(resolved, found.modified)?;
     NOTHING
 }

@@ -74,7 +74,9 @@ pub(super) fn insert(
         directory.add_entries(inserted, items.iter().any(|item| item.directory));
         directory.loaded |= completes;
     })?;
-    step.date_directories(resolved, newest)?;
+    if inserted > 0 {
+        step.date_new_names(resolved, newest)?;
+    }
     if !items.is_empty() {
         step.mark_persisted(&resolved.spots)?;
     }

@@ -48,5 +48,6 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &LoadPath) -> Outcome {
     }
     let loaded = step.walk_unchecked(&op.path)?;
     step.date_directories(&loaded, new.last().and_then(|found| found.modified))?;
+    step.date_new_names(&resolved, None)?;
     Ok(Done::Inode(current.inode.id))
 }

@@ -110,7 +110,7 @@ fn adopt_time(step: &mut Step<'_, '_>, resolved: &Resolved, found: &UfsEntry) ->
     let target = resolved.last();
     let Some(time) = found.modified.filter(|_| step.has_store_times()) else { return Ok(()) };
     let Some(change) = target.inode.time_change(found) else { return Ok(()) };
-    step.edit(target, |inode| inode.follow_time(time))?;
+    step.follow_time(target, time)?;
     if change == TimeChange::Written {
         step.date_directories(resolved, Some(time))?;
     }
@@ -143,6 +143,9 @@ pub(super) fn begin_generation(step: &mut Step<'_, '_>, resolved: &Resolved, fou
     let modified = found.modified.unwrap_or(step.wall);
     // The store's time may precede an incremental backup that still saw the old content.
     let discovered = (step.counters.rules >= crate::LEVEL_RENAME_TIMES).then_some(step.wall);
+    // A bucket dates each write. In a file system, `mv` and `cp -p` put new content there with an old time.
+    let is_backdated = resolved.mount.has_modes() && modified < target.key_time();
+    let key_time = step.has_key_times().then_some(if is_backdated { step.wall } else { modified });
     step.edit(target, |inode| {
         inode.container = container;
         inode.touch(modified);
@@ -153,6 +156,7 @@ pub(super) fn begin_generation(step: &mut Step<'_, '_>, resolved: &Resolved, fou
             extension.patch_origin = None;
             extension.claimant = None;
             extension.renamed = discovered;
+            extension.key_time = key_time;
         });
         inode.changed = log_index;
         inode.node = Node::File(load_page::loaded_file(found));

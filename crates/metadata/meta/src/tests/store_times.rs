@@ -90,11 +90,28 @@ fn a_time_that_was_set_before_the_upgrade_survives_the_first_recheck() {
 }
 
 #[test]
+fn a_key_time_is_recorded_only_from_its_level() {
+    for level in [LEVEL_KEY_TIMES - 1, LEVEL_KEY_TIMES] {
+        let mut world = world_at(level);
+        extract(&mut world);
+        let file = world.status("/f").spot;
+        assert_eq!(file.key_time().0 / 1_000, NOW_MS / 1_000);
+        assert_eq!(file.inode.extension().key_time.is_some(), level == LEVEL_KEY_TIMES);
+        assert!(observe(&mut world, NOW_MS + HOUR_MS));
+        assert_eq!(world.status("/f").spot.key_time(), UnixMs(NOW_MS + HOUR_MS));
+    }
+}
+
+#[test]
 fn the_fields_of_store_times_are_pinned() {
-    let fields =
-        [Field::StoreTime(StoreTime::Reported(1)), Field::StoreTime(StoreTime::Estimated(2)), Field::FollowsTime];
+    let fields = [
+        Field::StoreTime(StoreTime::Reported(1)),
+        Field::StoreTime(StoreTime::Estimated(2)),
+        Field::FollowsTime,
+        Field::KeyTime(UnixMs(3)),
+    ];
     assert_eq!(
         postcard::to_extend(&fields, Vec::<u8>::new()).expect("fields can be encoded"),
-        [15, 0, 2, 15, 1, 4, 16]
+        [15, 0, 2, 15, 1, 4, 16, 25, 6]
     );
 }

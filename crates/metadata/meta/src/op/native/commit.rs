@@ -141,11 +141,13 @@ fn publish(step: &mut Step<'_, '_>, open: &OpenDraft, target: &Resolved, complet
     let xattrs = merged_xattrs(&resolved.last().inode, placement, completion).ok();
     let published = complete_file::complete(step, &resolved, &complete_op)?;
     let now = step.wall;
+    let key_time = (completion.modified.is_some() && step.has_key_times()).then_some(now);
     step.edit(resolved.last(), |inode| {
         inode.modified = completion.modified.unwrap_or(inode.modified);
         inode.extend(|extension| {
             extension.etag = completion.etag.clone();
             extension.changed = completion.modified.map(|_| now);
+            extension.key_time = key_time;
         });
         if let Some(xattrs) = xattrs {
             inode.xattrs = xattrs;
