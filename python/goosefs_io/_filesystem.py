@@ -97,29 +97,33 @@ class GooseFileSystem(AbstractFileSystem):
         """Makes the next use of each path in this tree check the store."""
         self._invalidations.add(_key(path or "/"))
 
-    def info(self, path: PathLike, refresh: bool = False, **_: Any) -> dict[str, Any]:
-        return self._invalidations.use(_key(path), lambda current: self._describe(path, current), refresh)
+    def info(self, path: PathLike, refresh: bool = False, *, _dated: bool = True, **_: Any) -> dict[str, Any]:
+        return self._invalidations.use(_key(path), lambda current: self._describe(path, current, _dated), refresh)
 
-    def _describe(self, path: PathLike, current: bool) -> dict[str, Any]:
+    def _describe(self, path: PathLike, current: bool, dated: bool) -> dict[str, Any]:
         cluster, name = self._locate(path)
         session = cluster.session()
         try:
-            entry = session.info(name, current)
+            entry = session.info(name, current, dated)
         except NotADirectoryError:
             parent, last = posixpath.split(name)
-            entry = session.info(posixpath.join(Resolver(session).resolve(parent), last), current)
+            entry = session.info(posixpath.join(Resolver(session).resolve(parent), last), current, dated)
         if entry["type"] == "link":
             entry = Resolver(session).describe(entry)
         return entry | {"name": str(parse(path))}
 
-    def ls(self, path: PathLike, detail: bool = False, refresh: bool = False, **_: Any) -> list[Any]:
-        return self._invalidations.use(f"{_key(path)}/", lambda current: self._list(path, detail, current), refresh)
+    def ls(
+        self, path: PathLike, detail: bool = False, refresh: bool = False, *, _dated: bool = True, **_: Any
+    ) -> list[Any]:
+        return self._invalidations.use(
+            f"{_key(path)}/", lambda current: self._list(path, detail, current, detail and _dated), refresh
+        )
 
-    def _list(self, path: PathLike, detail: bool, current: bool) -> list[Any]:
+    def _list(self, path: PathLike, detail: bool, current: bool, dated: bool) -> list[Any]:
         cluster, name = self._locate(path)
         session = cluster.session()
         try:
-            entries = follow(session, name, lambda directory: session.entries(directory, current))
+            entries = follow(session, name, lambda directory: session.entries(directory, current, dated))
         except NotADirectoryError:
             entry = self.info(path, current)
             return [entry if detail else entry["name"]]
@@ -143,7 +147,7 @@ class GooseFileSystem(AbstractFileSystem):
 
     def _type(self, path: PathLike, refresh: bool = False) -> str | None:
         try:
-            return str(self.info(path, refresh)["type"])
+            return str(self.info(path, refresh, _dated=False)["type"])
         except MISSING:
             return None
 
@@ -164,6 +168,8 @@ class GooseFileSystem(AbstractFileSystem):
         """Walks a tree. By default, only missing directories are skipped."""
         # fsspec passes the options to subdirectories, but not on_error.
         handler = options.setdefault("inherited_on_error", on_error or _skip(*MISSING))
+        # The time of a directory may cost a listing in the store.
+        options["_dated"] = False
         yield from super().walk(path, maxdepth, topdown, handler, **options)
 
     def find(

@@ -1,7 +1,5 @@
 """What a change in the bucket makes due, and what it leaves alone."""
 
-import time
-
 import pytest
 
 from freshness.support import names
@@ -76,10 +74,3 @@ def test_rewritten_files_take_one_listing_and_a_confirming_lookup_each(start_clu
     operations = [request.operation for request in proxy.requests()]
     assert operations == ["HeadObject"] * 13 + ["ListObjects"] + ["HeadObject"] * 46
     assert sorted(request.key for request in proxy.requests("HeadObject")) == keys[1:]
-
-
-def test_a_directory_is_not_dated_by_its_first_page(proxy, mount):
-    began = int(time.time())
-    serve(proxy, [Listed("top/a/0"), *(Listed(f"top/logs/{number:04}") for number in range(1500))])
-    is_old = {path.name: path.stat().st_mtime < began for path in (mount / "top").iterdir()}
-    assert is_old == {"a": True, "logs": False}

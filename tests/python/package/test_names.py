@@ -11,6 +11,7 @@ import pytest
 from goosefs_io import GooseFileSystem
 
 from package import scenarios
+from stores.listings import Listed, serve
 
 
 @pytest.mark.parametrize(
@@ -129,3 +130,13 @@ def test_a_url_can_be_chained_with_a_block_cache(fs, url, tmp_path):
     for _ in range(2):
         with fsspec.open(f"blockcache::{url}/file", blockcache={"cache_storage": str(tmp_path)}) as file:
             assert file.read() == b"data"
+
+
+def test_large_checkpoints_are_dated_by_their_objects(cluster, proxy):
+    years = {"checkpoint-1000": 2023, "checkpoint-800": 2021, "checkpoint-900": 2022}
+    times = {name: f"{year}-06-01T00:00:00.000Z" for name, year in years.items()}
+    serve(proxy, [Listed(f"run/{name}/{n:04}", modified=time) for name, time in times.items() for n in range(1000)])
+    fs = GooseFileSystem(cluster.address)
+    assert fs.modified("/data/run/checkpoint-800").year == 2021
+    by_age = sorted(fs.ls("/data/run", detail=True), key=lambda entry: entry["mtime"])
+    assert [entry["name"].rpartition("-")[2] for entry in by_age] == ["800", "900", "1000"]

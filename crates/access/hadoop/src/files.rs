@@ -6,7 +6,7 @@ use crate::handles;
 use crate::message::{Request, Response};
 use crate::reader::Reader;
 use crate::recheck::{Needs, recheck};
-use client::files::{Change, Entry, Existing, Files, List, Lookup, Reason, Time, XattrMode};
+use client::files::{Change, Dating, Entry, Existing, Files, List, Lookup, Reason, Time, XattrMode};
 use client::guard::{Action, Guard};
 use client::{BlockStatus, FileStatus, FileSystem, Freshness, MakeDirectory, Remove};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -23,6 +23,8 @@ pub async fn status(fs: &FileSystem, request: &mut Request, response: &mut Respo
     let rights = [Right::READ, Right::WRITE, Right::EXECUTE];
     let access = rights.into_iter().filter(|right| rwx & right.bits() != 0).reduce(Right::and);
     let entry = fs.files().entry_with(&path, Lookup { access, ..Lookup::default() }).await?;
+    // Engines list a directory after they get its status, so this listing is rarely an additional one.
+    let entry = fs.files().with_date(entry, Dating::Listing).await;
     write_entry(fs, response, &entry, locations).await;
     Ok(())
 }

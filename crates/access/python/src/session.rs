@@ -6,7 +6,7 @@ use crate::error::settings_exception;
 use crate::reader::Reader;
 use crate::runtime::{ProcessLocal, wait};
 use crate::writer::{self, Headers, Writer};
-use client::files::{Change, Condition, Entry, Existing, List, Lookup, Time};
+use client::files::{Change, Condition, Dating, Entry, Existing, List, Lookup, Time};
 use client::guard::Guard;
 use client::recheck::{Needs, recheck};
 use client::resumable::{Spool, WriterConfig};
@@ -56,20 +56,26 @@ impl Session {
         wait(py, async { Ok(self.state.fs.namespaces().await?.into_iter().map(|namespace| namespace.path).collect()) })
     }
 
-    #[pyo3(signature = (path, current = false))]
-    fn info<'py>(&self, py: Python<'py>, path: &str, current: bool) -> PyResult<Bound<'py, PyDict>> {
+    #[pyo3(signature = (path, current = false, dated = false))]
+    fn info<'py>(&self, py: Python<'py>, path: &str, current: bool, dated: bool) -> PyResult<Bound<'py, PyDict>> {
         let lookup = Lookup { freshness: current.then_some(Freshness::NOW), ..Lookup::default() };
         let entry = wait(py, async { self.state.fs.files().entry_with(&GfsPath::parse(path)?, lookup).await })?;
-        describe(py, &entry.status)
+        self.describe_entry(py, entry, dated)
     }
 
-    fn entries<'py>(&self, py: Python<'py>, path: &str, current: bool) -> PyResult<Vec<Bound<'py, PyDict>>> {
+    fn entries<'py>(
+        &self,
+        py: Python<'py>,
+        path: &str,
+        current: bool,
+        dated: bool,
+    ) -> PyResult<Vec<Bound<'py, PyDict>>> {
         let mut entries = Vec::new();
         let mut list = List { freshness: current.then_some(Freshness::NOW), ..List::default() };
         loop {
             let page = wait(py, async { self.state.fs.files().list(&GfsPath::parse(path)?, &list).await })?;
-            for entry in &page.entries {
-                entries.push(describe(py, &entry.status)?);
+            for entry in page.entries {
+                entries.push(self.describe_entry(py, entry, dated)?);
             }
             list.after = page.next;
             if list.after.is_none() {
@@ -178,6 +184,16 @@ impl Session {
 
     fn read_slices<'py>(&self, py: Python<'py>, files: Vec<(String, Vec<Slice>)>) -> PyResult<Vec<Bound<'py, PyAny>>> {
         batch::read_slices(py, &self.state, files)
+    }
+}
+
+impl Session {
+    /// Describes an entry. A directory is `dated` only on request, because that may cost a listing in the store.
+    fn describe_entry<'py>(&self, py: Python<'py>, mut entry: Entry, dated: bool) -> PyResult<Bound<'py, PyDict>> {
+        if dated && entry.is_undated {
+            entry = wait(py, async { Ok(self.state.fs.files().with_date(entry, Dating::Objects).await) })?;
+        }
+        describe(py, &entry.status)
     }
 }
 

@@ -11,7 +11,7 @@ use crate::opener::Opener;
 use crate::process::Caller;
 use crate::recent_lookups::RecentLookups;
 use client::FileSystem;
-use client::files::{Change, Entry, Lookup, Time};
+use client::files::{Change, Dating, Entry, Lookup, Time};
 use fuser::{Errno, FileAttr, FileHandle, FileType, INodeNo, TimeOrNow};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -46,8 +46,29 @@ impl Vfs {
     pub async fn getattr(&self, caller: Caller, id: INodeNo) -> Result<Attributes> {
         let node = self.node(caller, id).await?;
         self.renew_attributes(caller, &node).await?;
+        if self.needs_dating(&node.entry()) {
+            Box::pin(self.date_directory(caller, &node)).await;
+        }
         self.learn_groups(caller, id, &node.entry()).await;
         Ok(self.announce(&node, Some(caller)))
+    }
+
+    /// Returns whether a directory's times must come from the store before a program sees them.
+    ///
+    /// A program that has listed a directory may keep the names until its time changes, as Python's importer does.
+    fn needs_dating(&self, entry: &Entry) -> bool {
+        let is_expired = |age| age >= self.config.options.attr_timeout(entry);
+        entry.is_undated
+            || (entry.is_listing_due && self.known_pages.listing_age(&entry.status.path).is_some_and(is_expired))
+    }
+
+    /// Fetches the times of a directory. It keeps its last ones if that fails.
+    async fn date_directory(&self, caller: Caller, node: &Node) {
+        let path = self.settled_path(node).await;
+        let requested = Instant::now();
+        if let Ok(entry) = self.client(caller).files().dated_directory(&path, Dating::Listing).await {
+            node.update(&Arc::new(entry), requested);
+        }
     }
 
     /// Fetches expired attributes. An open file keeps its last ones if no master responds.
@@ -264,6 +285,8 @@ impl Vfs {
         // Uncommitted attributes are not cached, because the commit may fail. Nor are those of a supposed permission
         // check, which may be a `stat`.
         let is_uncached = dirty.is_some() || state.opener.is_some_and(Opener::awaits_open);
+        // Only `getattr` dates a directory, so that listings and path walks do not pay for times.
+        let is_uncached = is_uncached || (getattr_caller.is_none() && self.needs_dating(&entry));
         let attr_ttl = if is_uncached { Duration::ZERO } else { state.valid_for(options.attr_timeout(&entry)) };
         let entry_ttl = options.entry_timeout(&entry).saturating_sub(state.fetched.elapsed());
         let ino = state.number;

@@ -7,6 +7,7 @@ use crate::cmd::place::{Operand, Place};
 use crate::cmd::{CommandResult, Context};
 use crate::output;
 use clap::ValueEnum;
+use client::files::Dating;
 use client::{FileStatus, FileSystem, Freshness};
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt, TryStreamExt};
@@ -79,7 +80,23 @@ enum Timestamp {
 pub async fn run(args: &Args, context: &Context) -> CommandResult {
     let Operand { fs, path } = args.path.connect(context).await?;
     let paths = wildcard::existing(&fs, &path).await?;
-    print_entries(args, stream::iter(paths).then(|path| Box::pin(entries(args, &fs, path))).try_flatten()).await
+    let fs = &fs;
+    let listed = stream::iter(paths).then(|path| Box::pin(entries(args, fs, path))).try_flatten();
+    let dated = listed.and_then(|(mut status, acl)| async move {
+        date_directory(fs, &mut status).await;
+        Ok((status, acl))
+    });
+    print_entries(args, dated).await
+}
+
+/// Replaces the time of a directory that may still have the time of its load. A failed lookup leaves it.
+pub(super) async fn date_directory(fs: &FileSystem, status: &mut FileStatus) {
+    if status.folder
+        && status.modified == status.created
+        && let Ok(dated) = Box::pin(fs.files().dated_directory(&status.path, Dating::Objects)).await
+    {
+        status.modified = dated.status.modified;
+    }
 }
 
 /// Returns the entries to show for one path.

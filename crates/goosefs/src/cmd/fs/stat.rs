@@ -30,7 +30,8 @@ pub struct Args {
 type CopiesByBlock = HashMap<BlockId, Vec<CachedBlock>>;
 
 pub async fn run(args: &Args, fs: &FileSystem, path: &GfsPath) -> CommandResult {
-    let status = fs.status(path).await?;
+    let mut status = fs.status(path).await?;
+    super::ls::date_directory(fs, &mut status).await;
     let cached = if args.check_replicas > 0 && !status.blocks.is_empty() {
         Some(query_workers(fs, &status).await?)
     } else {
