@@ -22,7 +22,7 @@ pub(crate) const COPY_SOURCE: Headers = [
 /// Returns false if the client already has this version. Errors: `PreconditionFailed`.
 pub(crate) fn is_modified(call: &Call, headers: Headers, entry: &Entry) -> S3Result<bool> {
     let [if_match, unmodified_since, if_none_match, modified_since] = headers.map(|name| call.header(name));
-    let is_newer = |date: &str| Some(object::timestamp(entry.status.modified) > parse_date(date)?);
+    let is_newer = |date: &str| Some(object::last_modified(entry) > parse_date(date)?);
     let differs = |etags: &str| !matches(etags, entry);
     if if_match.map(differs).or_else(|| is_newer(unmodified_since?)) == Some(true) {
         return Err(failed_on(headers[usize::from(if_match.is_none())]));
@@ -34,7 +34,7 @@ pub(crate) fn is_modified(call: &Call, headers: Headers, entry: &Entry) -> S3Res
 /// Returns false if If-Range names another version, in which case the whole object is sent.
 pub(crate) fn allows_range(call: &Call, entry: &Entry) -> bool {
     call.header("if-range").is_none_or(|validator| {
-        matches(validator, entry) || parse_date(validator) == Some(object::timestamp(entry.status.modified))
+        matches(validator, entry) || parse_date(validator) == Some(object::last_modified(entry))
     })
 }
 

@@ -133,6 +133,12 @@ pub(crate) fn length(entry: &Entry) -> u64 {
     if entry.status.folder { 0 } else { entry.status.length }
 }
 
+/// Returns when the content got its key. Sync tools would take the file's own time, which a rename keeps and a user can
+/// set, for the age of the object.
+pub(crate) fn last_modified(entry: &Entry) -> Timestamp {
+    timestamp(entry.key_time)
+}
+
 /// Rounds down to seconds, so that listings, headers and conditions agree.
 pub(crate) fn timestamp(time: UnixMs) -> Timestamp {
     (UNIX_EPOCH + Duration::from_secs((time.0 / 1000).clamp(0, UNIX_SECONDS_MAX).unsigned_abs())).into()

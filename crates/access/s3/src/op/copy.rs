@@ -220,5 +220,5 @@ fn replaces(call: &Call, directive: &str) -> S3Result<bool> {
 }
 
 fn validators(entry: &Entry) -> (Option<dto::ETag>, Option<dto::Timestamp>) {
-    (Some(object::etag(entry)), Some(object::timestamp(entry.status.modified)))
+    (Some(object::etag(entry)), Some(object::last_modified(entry)))
 }

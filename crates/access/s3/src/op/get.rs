@@ -173,7 +173,7 @@ fn overrides(call: &Call) -> S3Result<Vec<(String, String)>> {
 fn set_validators(call: &Call, entry: &Entry) {
     call.exchange.set_header("etag", &format!("\"{}\"", object::etag(entry).value()));
     let mut date = Vec::new();
-    if object::timestamp(entry.status.modified).format(dto::TimestampFormat::HttpDate, &mut date).is_ok() {
+    if object::last_modified(entry).format(dto::TimestampFormat::HttpDate, &mut date).is_ok() {
         call.exchange.set_header("last-modified", &String::from_utf8_lossy(&date));
     }
 }

@@ -156,7 +156,7 @@ impl Page {
                 key: Some(query.encode(&key)),
                 e_tag: Some(object::etag(entry)),
                 size: object::length(entry).try_into().ok(),
-                last_modified: Some(object::timestamp(status.modified)),
+                last_modified: Some(object::last_modified(entry)),
                 owner: Some(object::owner(&status.owner)),
                 storage_class: Some(storage::class_of(entry).to_owned().into()),
                 ..Default::default()

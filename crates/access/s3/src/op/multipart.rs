@@ -145,7 +145,7 @@ fn describe_part(part: Part) -> dto::Part {
         part_number: Some(number),
         e_tag: Some(object::etag(&entry)),
         size: length.try_into().ok(),
-        last_modified: Some(object::timestamp(entry.status.modified)),
+        last_modified: Some(object::last_modified(&entry)),
         ..Default::default()
     };
     with_checksum!(Receipt::checksum_of(&entry), part)

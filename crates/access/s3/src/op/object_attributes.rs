@@ -31,7 +31,7 @@ pub(super) async fn get_object_attributes(
     Ok(dto::GetObjectAttributesOutput {
         checksum: Receipt::checksum_of(&entry).filter(|_| wants("Checksum")).map(describe),
         e_tag: wants("ETag").then(|| object::etag(&entry)),
-        last_modified: Some(object::timestamp(entry.status.modified)),
+        last_modified: Some(object::last_modified(&entry)),
         object_parts: Layout::of(&entry).filter(|_| wants("ObjectParts")).map(|it| page_of_parts(&entry, &it, &input)),
         object_size: object::length(&entry).try_into().ok().filter(|_| wants("ObjectSize")),
         storage_class: wants("StorageClass").then(|| storage::class_of(&entry).to_owned().into()),
