@@ -130,7 +130,8 @@ def stalled(request, cluster, bucket, proxy, start_mount, start_process):
     process = start_process(start_mount(cluster, options="direct_io"))
     process.handle(signal.SIGALRM)
     process.handle(signal.SIGCHLD)
-    process.stat("d")
+    # A stat of the directory itself would list it, to find its time.
+    process.stat("d/f")
     if request.param == "listing":
         operation, call, expected = "ListObjects", ("listdir", "d"), ["f"]
     elif request.param == "read":
