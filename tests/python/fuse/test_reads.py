@@ -191,7 +191,7 @@ def test_a_listing_carries_attributes_and_can_be_resumed(mount_tree):
     assert mount.requests("readdir") > 0 and mount.requests("lookup") == 0
 
     directory, buffer = os.open(mount.path, os.O_RDONLY), ctypes.create_string_buffer(128)
-    for index in [600, 3, 4, 300, 0]:
+    for index in [0, 600, 3, 4, 300, 0]:
         os.lseek(directory, index + 2, os.SEEK_SET)
         assert ctypes.CDLL(None).getdents64(directory, buffer, len(buffer)) > 0
         assert buffer.raw[19:].split(b"\0")[0].decode() == names[index]

@@ -10,7 +10,7 @@ use crate::vfs::{Actor, Listing, Preread, Reading, RecentReads};
 use client::{FileSystem, Integrity};
 use fuser::{Errno, FileHandle};
 use parking_lot::Mutex;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Instant;
@@ -36,6 +36,8 @@ pub(crate) struct Handle {
     pub reading: tokio::sync::Mutex<Option<Reading>>,
     pub recent_reads: Mutex<RecentReads>,
     pub listing: Arc<tokio::sync::Mutex<Listing>>,
+    /// The names that this mount has added to the directory during its listing. `None` before it, and from its last page on.
+    pub new_names: Mutex<Option<BTreeSet<String>>>,
 }
 
 impl Handle {
@@ -92,6 +94,7 @@ impl Handles {
             reading: tokio::sync::Mutex::default(),
             recent_reads: Mutex::default(),
             listing: Arc::default(),
+            new_names: Mutex::default(),
         };
         self.open.lock().entry(id).insert_entry(Arc::new(handle)).get().clone()
     }

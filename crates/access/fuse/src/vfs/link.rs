@@ -56,16 +56,14 @@ impl Vfs {
         creation.is_linked = true;
         self.records.write([recovery::Change::put(Kind::Creation, node.inode.0, &creation)]);
         // The file is published, so an error would make the program publish it a second time.
-        let mut copy = match Box::pin(copy_rights(&self.client(caller).files(), &source, copy.clone())).await {
+        let copy = match Box::pin(copy_rights(&self.client(caller).files(), &source, copy.clone())).await {
             Ok(changed) => changed,
             Err(error) => {
                 tracing::warn!(%error, "a linked file lacks some of the permissions of its source");
                 copy
             }
         };
-        copy.is_in_table_log = parent.entry().is_in_table_log;
-        parent.invalidate();
-        let linked = self.nodes.remember(parent.id, Arc::new(copy), Instant::now());
+        let linked = self.remember_new(caller, &parent, copy);
         self.note_creation(caller, &linked);
         Ok(self.entry_attributes(&linked))
     }

@@ -4,6 +4,8 @@
 //! Block locations are most of the cost of listing large files. They are requested only if an `open` may use the listed
 //! entry instead of asking the master.
 
+mod new_names;
+
 use super::{Attributes, Vfs};
 use crate::error::Result;
 use crate::handle::Handle;
@@ -29,13 +31,17 @@ const FIRST_OFFSET: u64 = 2;
 #[derive(Default)]
 pub(crate) struct Listing {
     position: ListingRecord,
+    /// The handle has read the directory from its start, so it can interpret offsets.
+    has_begun: bool,
+    /// The names that were left when the listing reached its last page, in order. It shows no others from then on.
+    last_names: Option<Vec<String>>,
     /// The entries after those that were sent. They can be dropped at any time.
     pub(super) page: Option<Page>,
 }
 
 impl Listing {
     pub(super) fn at(position: ListingRecord) -> Listing {
-        Listing { position, page: None }
+        Listing { position, has_begun: true, ..Listing::default() }
     }
 }
 
@@ -58,10 +64,25 @@ pub(super) struct Page {
 }
 
 impl Vfs {
+    /// Errors: `EINVAL` for an offset from another handle, with which an NFS server continues a listing.
     pub async fn readdir(self: &Arc<Vfs>, handle: FileHandle, offset: u64) -> Result<Batch> {
         let handle = self.handles.get(handle)?;
         let mut listing = handle.listing.clone().lock_owned().await;
-        let mut page = self.seek(&handle, &mut listing, offset.saturating_sub(FIRST_OFFSET)).await?;
+        let index = offset.saturating_sub(FIRST_OFFSET);
+        if index > 0 && !listing.has_begun {
+            // Offsets count entries. Counting them again would skip or repeat names if the directory has changed.
+            tracing::warn!(
+                path = %handle.node.path(),
+                "a listing cannot continue in a new descriptor, so a mount cannot be exported with NFS"
+            );
+            return Err(Errno::EINVAL);
+        }
+        if offset == 0 || index < listing.position.consumed {
+            *listing = Listing::default();
+            *handle.new_names.lock() = None;
+        }
+        listing.has_begun = true;
+        let mut page = self.seek(&handle, &mut listing, index).await?;
         if page.next.is_some() && page.prefetch.is_none() {
             let (vfs, handle, after) = (self.clone(), handle.clone(), page.next.clone());
             page.prefetch = Some(AbortOnDropHandle::new(tokio::spawn(async move { vfs.page(&handle, after).await })));
@@ -122,9 +143,6 @@ impl Vfs {
 
     /// Returns the entries from the one at `index`. The page is empty only at the end of the directory.
     async fn seek(&self, handle: &Handle, listing: &mut Listing, index: u64) -> Result<Page> {
-        if index == 0 || index < listing.position.consumed {
-            *listing = Listing::default();
-        }
         for name in std::mem::take(&mut listing.position.sent) {
             if listing.position.consumed == index {
                 listing.page = None;
@@ -142,6 +160,7 @@ impl Vfs {
             None => self.page(handle, listing.position.after.clone()).await?,
         };
         loop {
+            listing.omit_new_names(handle, &mut page);
             while listing.position.consumed < index
                 && let Some(skipped) = page.entries.pop_front()
             {

@@ -107,7 +107,7 @@ impl Vfs {
         let made = files.make_or_restore_directory(&path, options).await.map_err(errno)?;
         // The caller's group must not replace the one to which a private directory was restricted.
         let node = match made.has_remembered_rights {
-            true => self.remember_new(&parent, made.entry),
+            true => self.remember_new(caller, &parent, made.entry),
             false => self.adopt(caller, &parent, made.entry).await,
         };
         Ok(self.entry_attributes(&node))
@@ -271,12 +271,13 @@ impl Vfs {
                 Err(error) => tracing::debug!(%error, "a new entry keeps the group that the master chose"),
             }
         }
-        self.remember_new(parent, entry)
+        self.remember_new(caller, parent, entry)
     }
 
-    fn remember_new(&self, parent: &Node, mut entry: Entry) -> Arc<Node> {
+    pub(super) fn remember_new(&self, caller: Caller, parent: &Node, mut entry: Entry) -> Arc<Node> {
         // Only lookups and listings report this.
         entry.is_in_table_log = parent.entry().is_in_table_log;
+        self.hide_from_listings(caller, parent, &entry.status.path);
         parent.invalidate();
         self.nodes.remember(parent.id, Arc::new(entry), Instant::now())
     }

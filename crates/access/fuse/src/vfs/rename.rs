@@ -5,7 +5,7 @@ use crate::edit::{Edit, Editor};
 use crate::error::{Result, errno};
 use crate::handle::Handle;
 use crate::process::Caller;
-use client::files::{Entry, Existing};
+use client::files::{Entry, Existing, Reason};
 use fuser::{Errno, INodeNo};
 use std::ffi::OsStr;
 use std::sync::Arc;
@@ -37,6 +37,10 @@ impl Vfs {
             source => source?,
         };
         self.guard_rename(caller, &from, &to, existing).await?;
+        // A name that only gets another file must stay in the listings that are under way.
+        let adds_name = self.is_being_listed(&new_parent)
+            && (matches!(existing, Existing::Refuse)
+                || Box::pin(files.entry(&to)).await.is_err_and(|error| error.reason() == Reason::NotFound));
 
         // The path of an open file may be out of date, so the target is identified by its inode.
         let may_be_target = |handle: &Handle| handle.node.state.lock().is_path_unverified || handle.node.path() == to;
@@ -103,6 +107,9 @@ impl Vfs {
         // `mv` now copies the file, and should get its current version.
         if renamed == Err(Errno::EXDEV) && !source.status.folder {
             Box::pin(self.current_entry(caller, &from)).await.ok();
+        }
+        if renamed.is_ok() && adds_name {
+            self.hide_from_listings(caller, &new_parent, &to);
         }
         old_parent.invalidate();
         new_parent.invalidate();
