@@ -4,8 +4,11 @@ import concurrent.futures
 import contextlib
 import http.client
 import os
+import ssl
+import subprocess
 import sys
 import urllib.parse
+import urllib.request
 import uuid
 
 import boto3
@@ -16,7 +19,7 @@ import botocore.credentials
 import botocore.exceptions
 
 from conftest import free_ports
-from launcher import ServerProcess
+from launcher import ServerProcess, get
 
 # Lists the kinds of prefetch that the started programs must not use.
 PREFETCH_OFF = "GOOSEFS_BENCH_PREFETCH_OFF"
@@ -44,7 +47,7 @@ def clean_environment():
     }
 
 
-def s3_client(endpoint):
+def s3_client(endpoint, certificate=None):
     config = botocore.config.Config(
         s3={"addressing_style": "path"},
         proxies={},
@@ -53,7 +56,7 @@ def s3_client(endpoint):
         response_checksum_validation="when_required",
     )
     session = boto3.Session(aws_access_key_id=ACCESS_KEY, aws_secret_access_key=SECRET_KEY, region_name=REGION)
-    return session.client("s3", endpoint_url=endpoint, config=config)
+    return session.client("s3", endpoint_url=endpoint, config=config, verify=certificate)
 
 
 def resend_after_idle_close(attempts, caught_exception, **_):
@@ -97,11 +100,35 @@ class Server:
                 "MINIO_KMS_SECRET_KEY": f"test-key:{'A' * 43}=",
             }
         self.process = ServerProcess(command, self.directory / "output.log", env=environment)
-        self.process.wait_for_http(self.port, health_path)
+        self.process.wait_until(lambda: self._serves(health_path))
         return self
 
     def __exit__(self, *_):
         self.process.close()
+
+    def _serves(self, path):
+        return get(self.port, path) is not None
+
+
+class SecureMinio(Server):
+    """MinIO with TLS, which it requires for customer keys. Clients must trust the file `certificate`."""
+
+    def __init__(self, directory, environment=()):
+        super().__init__("minio", directory, environment)
+        certs = directory / "certs"
+        certs.mkdir()
+        flags = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=test -out public.crt -keyout private.key"
+        command = ["openssl", "req", "-x509", *flags.split(), "-addext", "subjectAltName=IP:127.0.0.1"]
+        subprocess.run(command, cwd=certs, check=True, capture_output=True)
+        self.certificate = str(certs / "public.crt")
+        self.endpoint = f"https://127.0.0.1:{self.port}"
+        self.client = s3_client(self.endpoint, self.certificate)
+
+    def _serves(self, path):
+        tls = ssl.create_default_context(cafile=self.certificate)
+        with contextlib.suppress(OSError), urllib.request.urlopen(self.endpoint + path, timeout=2, context=tls):
+            return True
+        return False
 
 
 class Bucket:

@@ -15,6 +15,7 @@ mod condition;
 mod copy;
 mod cos;
 mod credential;
+mod customer_keys;
 mod delete;
 mod directories;
 mod encoding;
@@ -269,7 +270,7 @@ impl Bucket {
         key: &Key,
         expected: Option<&Fingerprint>,
     ) -> Result<Option<ObjectVersion>, UfsError> {
-        let Some(found) = self.head(verb, key).await?.map(|head| head.version) else {
+        let Some(found) = self.version(verb, key).await? else {
             self.has_dir(verb, &key.to_dir()).await?; // fails if the bucket itself is missing
             return Ok(None);
         };
@@ -565,7 +566,7 @@ impl UnderStore for ObjectStore {
             return tree.stat_version(Verb::Stat, key).await;
         }
         if request::is_addressable(key) && !raw.is_root() {
-            return Ok(self.bucket.head(Verb::Stat, &raw).await?.map(|head| head.version));
+            return self.bucket.version(Verb::Stat, &raw).await;
         }
         let first = self.bucket.scan(Verb::Stat, &raw, Depth::Tree, None, 1).await?;
         Ok(first.objects.into_iter().find(|object| object.key == key))

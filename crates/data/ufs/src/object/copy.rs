@@ -111,8 +111,9 @@ pub(super) async fn copy_over(
     let bucket = &store.bucket;
     let from = &Key::unchecked(&version.key);
     check_keys(bucket, from, to)?;
-    let (source, target) = tokio::join!(Box::pin(rename_source(store, from)), Box::pin(head(store, to)));
-    let target = target?.map(|head| head.version);
+    let target = store.policy.run(Verb::Copy, to, RequestCost::Metadata, || bucket.version(Verb::Copy, to));
+    let (source, target) = tokio::join!(Box::pin(rename_source(store, from)), Box::pin(target));
+    let target = target?;
     let condition = match replaced {
         Some(replaced) => replaced.overwrite_condition(target.as_ref()),
         None if target.is_some() => Err(Failure::AlreadyExists),

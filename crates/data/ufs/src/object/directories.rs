@@ -24,7 +24,7 @@ impl Bucket {
     }
 
     /// Returns the object at exactly this key. A missing bucket, and a directory without a marker, also give `None`.
-    pub(super) async fn head(&self, verb: Verb, key: &Key) -> Result<Option<Head>, UfsError> {
+    pub(super) async fn head_exactly(&self, verb: Verb, key: &Key) -> Result<Option<Head>, UfsError> {
         let head = self.send_head(verb, key).await?;
         if head.is_none() || !(self.is_real_directory(key.as_str()) || self.may_drop_dots(key)) {
             return Ok(head);

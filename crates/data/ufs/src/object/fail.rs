@@ -107,6 +107,13 @@ const ARCHIVED_CODES: &[&str] = &[
     "BlobArchived",
     "BlobBeingRehydrated",
 ];
+/// Parts of the codes and messages that refuse a read without the object's customer key. S3 has no code for that.
+const CUSTOMER_KEY_PHRASES: &[&str] = &[
+    "stored using a form of Server Side Encryption",
+    "Customer provided keys must provide",
+    "ResourceIsEncryptedWithCustomerEncryptionKey",
+    "BlobUsesCustomerSpecifiedEncryption",
+];
 
 /// Classifies an error response, by its code if that is known and otherwise by its status.
 pub(super) fn classify_response(status: u16, refusal: &Refusal, redactor: &Redactor) -> Failure {
@@ -127,6 +134,9 @@ pub(super) fn classify_response(status: u16, refusal: &Refusal, redactor: &Redac
         _ if has_code(ARCHIVED_CODES) => {
             Failure::BadRequest { words: format!("{ARCHIVED} ({detail}); restore it in the store first") }
         }
+        (_, 400 | 409) if CUSTOMER_KEY_PHRASES.iter().any(|phrase| detail.contains(phrase)) => {
+            needs_customer_key(&detail)
+        }
         // Its status is 412, although the version is the expected one.
         ("LeaseIdMissing", _) => {
             Failure::BadRequest { words: format!("{LOCKED} ({detail}); wait until its lease ends, or break it") }
@@ -146,6 +156,12 @@ pub(super) fn classify_response(status: u16, refusal: &Refusal, redactor: &Redac
         (_, 400..=407 | 409..=498) => Failure::BadRequest { words: detail },
         // Server errors, timeouts, and errors that follow status 200.
         _ => Failure::Unreachable { words: detail },
+    }
+}
+
+pub(super) fn needs_customer_key(detail: &str) -> Failure {
+    Failure::BadRequest {
+        words: format!("{LOCKED} ({detail}); if it is encrypted with a customer key, give that key to the namespace"),
     }
 }
 
@@ -196,6 +212,7 @@ mod tests {
         for (code, expected) in [
             ("InvalidObjectState", Reason::StoreDenied),
             ("ObjectLocked", Reason::StoreDenied),
+            ("ResourceIsEncryptedWithCustomerEncryptionKey", Reason::StoreDenied),
             ("KeyTooLongError", Reason::NameTooLong),
             ("InvalidTag", Reason::InvalidTag),
             ("InvalidPart", Reason::InvalidPart),

@@ -4,7 +4,6 @@
 //! precedence over both. A non-empty object `a` hides the directory instead, which keeps the lookup of a file at one
 //! request. Listings follow the same rule and report the hidden side as skipped.
 
-use super::request::Head;
 use super::scan::Depth;
 use super::{Bucket, info};
 use crate::error::{Failure, UfsError, Verb};
@@ -19,7 +18,7 @@ const LOOKUPS_IN_FLIGHT: usize = 16;
 pub(super) async fn stat(bucket: &Bucket, key: &Key) -> Result<Option<ObjectInfo>, UfsError> {
     let verb = Verb::Stat;
     let dir = key.to_dir();
-    let head = if key.is_dir() { Ok(None) } else { bucket.head(verb, key).await };
+    let head = if key.is_dir() { Ok(None) } else { bucket.version(verb, key).await };
     let file = match head {
         Err(denial) if is_denial(&denial) => {
             let has_keys = Box::pin(bucket.has_dir(verb, &dir)).await;
@@ -47,7 +46,7 @@ pub(super) async fn stat_unlisted(bucket: &Bucket, key: &Key) -> Result<Option<O
         return stat(bucket, key).await;
     }
     let dir = key.to_dir();
-    let (head, has_keys) = tokio::join!(bucket.head(Verb::Stat, key), bucket.has_dir(Verb::Stat, &dir));
+    let (head, has_keys) = tokio::join!(bucket.version(Verb::Stat, key), bucket.has_dir(Verb::Stat, &dir));
     let file = match head {
         Err(denial) if is_denial(&denial) => return directory_despite(denial, dir, has_keys),
         head => file_of(key, head?),
@@ -58,8 +57,8 @@ pub(super) async fn stat_unlisted(bucket: &Bucket, key: &Key) -> Result<Option<O
     Ok(if has_keys? { Some(ObjectInfo::dir(dir)) } else { file })
 }
 
-fn file_of(key: &Key, head: Option<Head>) -> Option<ObjectInfo> {
-    head.filter(|head| folder_of(&head.version).is_none()).map(|head| info(key.clone(), &head.version))
+fn file_of(key: &Key, object: Option<ObjectVersion>) -> Option<ObjectInfo> {
+    object.filter(|object| folder_of(object).is_none()).map(|object| info(key.clone(), &object))
 }
 
 /// Concludes a lookup whose HEAD request was denied. A policy that allows `home/alice/*` denies the keys `home` and
@@ -213,8 +212,8 @@ async fn has_folder_marker(bucket: &Bucket, verb: Verb, dir: &Key) -> Result<boo
 
 /// Looks up a sibling of a directory. It may be too long for the store, or outside the prefixes that a policy allows.
 async fn length_if_readable(bucket: &Bucket, verb: Verb, key: &Key) -> Result<Option<u64>, UfsError> {
-    match bucket.head(verb, key).await {
+    match bucket.version(verb, key).await {
         Err(error) if matches!(error.failure(), Failure::Refused { .. } | Failure::BadRequest { .. }) => Ok(None),
-        head => Ok(head?.map(|head| head.version.length)),
+        found => Ok(found?.map(|object| object.length)),
     }
 }

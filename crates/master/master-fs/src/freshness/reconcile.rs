@@ -15,7 +15,7 @@ use master_ufs::tasks::lookup::to_found;
 use meta::{ActiveSyncOp, Caller, Difference, Mount, Observation, Op, Reject, ReservedKeys, Status, UfsEntry};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use types::{GfsPath, LogIndex, Principal};
+use types::{GfsPath, LogIndex, Principal, Reason};
 use ufs::{Key, ObjectInfo, UnderStore};
 
 /// Observations in one log entry. With the longest paths, the entry has about 2 MiB.
@@ -208,7 +208,18 @@ impl Reconciler {
         self.observe(&empty).await
     }
 
+    /// An object that the credential may not look up must not fail the listing of its neighbours. It is taken as
+    /// listed, but its absence stays unproven.
     async fn confirm_one(&self, listed: &Observation) -> Result<Vec<Observation>, Error> {
+        match self.look_up_listed(listed).await {
+            Err(error) if error.reason() == Reason::StoreDenied => {
+                Ok(listed.found.is_some().then(|| listed.clone()).into_iter().collect())
+            }
+            observed => observed,
+        }
+    }
+
+    async fn look_up_listed(&self, listed: &Observation) -> Result<Vec<Observation>, Error> {
         let (path, seen) = (&listed.path, self.fs.shared().applied());
         // One request confirms that a file is absent.
         if let (None, Some(key)) = (&listed.found, self.key(path))
