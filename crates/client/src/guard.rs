@@ -15,8 +15,8 @@ use parking_lot::Mutex;
 use rpc::SystemClock;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
-use types::{Clock, ErrorKind, GfsPath, InodeId, PersistenceState};
-use versions::{ServedVersions, Version};
+use types::{Clock, ErrorKind, GfsPath, PersistenceState};
+use versions::{ServedVersions, UNKNOWN_INODE, Version};
 
 /// The versions that one client has been served.
 #[derive(Default)]
@@ -38,10 +38,11 @@ impl Guard {
             let fingerprint = fingerprint_of(status);
             let version = Version {
                 mount: status.mount_id,
-                inode: InodeId(0),
+                inode: UNKNOWN_INODE,
                 file: status.file,
                 fingerprint,
                 written_outside: None,
+                is_as_loaded: false,
             };
             self.versions.lock().record_open(None, &status.path, version, SystemClock.unix());
         }
@@ -122,8 +123,7 @@ impl Guard {
     pub async fn check_user_delete(&self, fs: &FileSystem, user: &str, path: &GfsPath) -> Result<()> {
         let has_missed = |current: &Entry| self.versions.lock().has_user_missed(user, path, version_of(current));
         match current_entry(fs, path, Freshness::CURRENT).await {
-            // The key of a directory is an empty marker.
-            Ok(Some(current)) if !current.status.folder && has_missed(&current) => Err(refusal(path)),
+            Ok(Some(current)) if has_missed(&current) => Err(refusal(path)),
             Err(error) if !is_reported_by_change(&error) => Err(error),
             Ok(_) | Err(_) => Ok(()),
         }
@@ -146,16 +146,21 @@ fn is_reported_by_change(error: &FileError) -> bool {
 
 fn version_of(entry: &Entry) -> Version {
     let status = &entry.status;
-    // A write through GooseFS sets a checksum, or is an append.
-    let is_loaded =
-        status.persistence == PersistenceState::Persisted && status.crc32c().is_none() && entry.origin == status.file;
-    let written_outside = is_loaded.then_some(entry.stored.unwrap_or(status.modified));
+    let is_stored_file =
+        status.persistence == PersistenceState::Persisted && !status.folder && status.symlink.is_none();
+    // A write through GooseFS sets a checksum or an ETag, or is an append.
+    let is_own_write = status.crc32c().is_some() || entry.etag.is_some() || entry.origin != status.file;
+    let stored = entry.stored.unwrap_or(status.modified);
+    let written_outside = (is_stored_file && !is_own_write).then_some(stored);
+    // A load gives all times the store's value, of which `stored` may have only the seconds.
+    let is_as_loaded = entry.changed == status.created && stored.0 / 1_000 == status.created.0 / 1_000;
     Version {
         mount: status.mount_id,
         inode: entry.inode,
         file: status.file,
         fingerprint: fingerprint_of(status),
         written_outside,
+        is_as_loaded,
     }
 }
 

@@ -11,6 +11,7 @@ import pytest
 
 from conftest import eventually
 from fuse.conftest import fails
+from s3.gateway import Upload
 
 pytestmark = pytest.mark.shared_cluster
 
@@ -116,6 +117,42 @@ def test_a_version_that_was_current_when_it_was_read_causes_no_refusal(bucket, m
     bucket.put("replaced", b"later")
     mount.sh("echo more >>appended; echo new >t; touch -d 2001-01-01 t; cp -p t synced; rm replaced appended synced t")
     assert bucket.keys() == []
+
+
+def test_a_reader_removes_whatever_came_to_the_name_through_goosefs(cluster, bucket, mount, start_mount):
+    other = start_mount(cluster)
+    successors = {
+        "directory": os.mkdir,
+        "link": lambda path: path.symlink_to("elsewhere"),
+        # The master loads this object only now, so its inode is newer than the one that was read.
+        "renamed": lambda path: other.sh("mv unlisted/incoming $1", path.name),
+    }
+    bucket.put_many(dict.fromkeys(successors, b"model") | {"unlisted/incoming": b"other"})
+    cluster.cli("fs", "ls", "-f", "/data")
+    refused = []
+    for name, create in successors.items():
+        path = mount / name
+        assert path.read_bytes() == b"model"
+        path.rename(mount / "old")
+        create(path)
+        try:
+            (os.rmdir if name == "directory" else os.unlink)(path)
+        except OSError as error:
+            refused.append((name, error.errno))
+    assert (refused, [name for name in successors if os.path.lexists(mount / name)]) == ([], [])
+
+
+def test_a_reader_removes_a_file_that_the_gateway_has_replaced(bucket, gateway, mount):
+    s3 = gateway.client()
+    bucket.put_many({"copied": b"model", "parts": b"model", "source": b"other"})
+    assert (mount / "copied").read_bytes() == (mount / "parts").read_bytes() == b"model"
+    s3.copy_object(Bucket="data", Key="copied", CopySource="data/source")
+    upload = Upload(s3, "parts")
+    upload.put(1, b"other")
+    upload.complete(1)
+    (mount / "parts").unlink()
+    (mount / "copied").unlink()
+    assert bucket.keys() == ["source"]
 
 
 @pytest.mark.own_cluster

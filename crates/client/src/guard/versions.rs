@@ -16,6 +16,8 @@ const REMEMBERED_OPENS: usize = 100_000;
 const REFUSAL_PERIOD: Duration = Duration::from_secs(2);
 /// How far the store's clock may be ahead of this host's. Only the rule for a process allows for that.
 const CLOCK_SKEW_MS: i64 = 5_000;
+/// Stands for the inode of a file that was read without it.
+pub(super) const UNKNOWN_INODE: InodeId = InodeId(0);
 
 /// A change of a name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -41,6 +43,8 @@ pub(super) struct Version {
     pub fingerprint: u64,
     /// The store's time of another program's write. `None` for a write through GooseFS, which no open can miss.
     pub written_outside: Option<UnixMs>,
+    /// The master has loaded the file under this name, and no client has created, renamed or changed it.
+    pub is_as_loaded: bool,
 }
 
 /// The state of a guard. The keys are hashes of a path, and for `process_opens` also of a process id or user.
@@ -283,11 +287,11 @@ impl Open {
         Open { time: self.time.max(moved), ..self }
     }
 
-    /// Returns whether `current` had replaced the opened version by then. An older inode was renamed to this name. A
-    /// newer one may be the same key, which the master has forgotten and loaded again.
+    /// Returns whether `current` had replaced the opened version by then. Another inode counts only if it may be the
+    /// same key, which the master has forgotten and loaded again.
     fn has_missed(self, current: Version, skew_ms: i64) -> bool {
-        let is_reloaded_with_changes = current.inode.0 > self.inode.0 && current.fingerprint != self.fingerprint;
-        (current.inode == self.inode || is_reloaded_with_changes)
+        let may_be_same_key = self.inode == UNKNOWN_INODE || (current.inode.0 > self.inode.0 && current.is_as_loaded);
+        (current.inode == self.inode || (may_be_same_key && current.fingerprint != self.fingerprint))
             && current.mount == self.mount
             && current.file != self.file
             && current.written_outside.is_some_and(|written| written.0 <= self.time.0 + skew_ms)

@@ -11,7 +11,8 @@ fn path(text: &str) -> GfsPath {
 
 fn version(container: u64, written_ms: i64) -> Version {
     let file = ContainerId(container).file();
-    Version { mount: 1, inode: InodeId(7), file, fingerprint: 0, written_outside: Some(UnixMs(written_ms)) }
+    let written_outside = Some(UnixMs(written_ms));
+    Version { mount: 1, inode: InodeId(7), file, fingerprint: 0, written_outside, is_as_loaded: false }
 }
 
 /// Returns a version that was written just before the open.
