@@ -36,6 +36,8 @@ pub(crate) struct MountHost<'a> {
     node: &'a Node,
     /// `fs` is [`Vfs::substitute_writer`].
     is_substitute: bool,
+    /// All changes belong to one call by path, such as `truncate`, which reports a failure itself.
+    is_single_call: bool,
     /// Explains a loss, because an errno lacks the store's own words.
     last_upload_error: Mutex<Option<UploadError>>,
 }
@@ -66,6 +68,7 @@ impl<'a> Editor<'a, MountHost<'a>> {
             actor,
             node,
             is_substitute: false,
+            is_single_call: actor.handle.is_none() && node.dirty().is_none(),
             last_upload_error: Mutex::default(),
         };
         Editor { host, changes, is_early: false }
@@ -205,10 +208,15 @@ impl Host for MountHost<'_> {
     }
 
     fn report_loss(&self, errno: Errno) {
-        self.vfs.fail_writers(self.node, errno);
         let error = self.last_upload_error.lock().take().filter(|error| error.errno == errno);
         let reason = error.map(|error| format!(": {}", error.message)).unwrap_or_default();
-        self.vfs.report_lost_write(self.node, errno, &format!("the upload failed{reason}"));
+        let cause = format!("the upload failed{reason}");
+        // The mount has not accepted that change. After a conflict, the kernel even repeats the call.
+        if self.is_single_call {
+            return self.warn(&cause);
+        }
+        self.vfs.fail_writers(self.node, errno);
+        self.vfs.report_lost_write(self.node, errno, &cause);
     }
 
     fn warn(&self, message: &str) {
