@@ -25,6 +25,7 @@ mod warming;
 
 pub use attributes::attribute_operations;
 pub(crate) use control::check_limits;
+pub use failure::is_listing_failure;
 pub(crate) use load::is_cacheable;
 
 use dispatcher::Dispatcher;

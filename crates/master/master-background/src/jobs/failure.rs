@@ -9,6 +9,8 @@ use types::Backoff;
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
 /// Transient failures after which a file fails permanently. The store clients also retry each request internally.
 const ATTEMPTS_MAX: u32 = 6;
+/// A job journals only the text of a failure, so this prefix distinguishes a listing from a file.
+const LISTING_PREFIX: &str = "the listing failed: ";
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Failure {
@@ -29,6 +31,19 @@ impl Failure {
     pub fn new(cause: Cause, reason: impl Into<String>) -> Failure {
         Failure { cause, reason: reason.into() }
     }
+
+    /// Marks this as a failure to list a directory, unless the directory is gone.
+    pub fn of_listing(self) -> Failure {
+        if self.cause == Cause::Missing || is_listing_failure(&self.reason) {
+            return self;
+        }
+        Failure::new(self.cause, format!("{LISTING_PREFIX}{}", self.reason))
+    }
+}
+
+/// Returns whether the reason of a job's failure concerns the listing of a directory.
+pub fn is_listing_failure(reason: &str) -> bool {
+    reason.starts_with(LISTING_PREFIX)
 }
 
 impl From<Error> for Failure {

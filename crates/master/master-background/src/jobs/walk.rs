@@ -98,14 +98,16 @@ impl<'a> Walker<'a> {
         let refresh = |_| async move { Ok(self.fs.list_for(self.principal, path, self.demand, true).await?) };
         let stale = if self.demand.fresh == Freshness::Always { retrying(shared, refresh).await.err() } else { None };
         let status = retrying(shared, |_| self.load(path)).await;
-        Visit { cursor, status, stale }
+        let is_directory = status.as_ref().is_ok_and(|status| status.spot.inode.is_directory());
+        Visit { cursor, status, stale: if is_directory { stale.map(Failure::of_listing) } else { stale } }
     }
 
     async fn load(self, path: &GfsPath) -> Result<Status, Failure> {
         let status = self.status(path).await?;
         if self.lacks_entries(&status) {
-            self.check_listable(&status)?;
-            self.fs.list(&self.reader(), path, Freshness::Once).await?;
+            self.check_listable(&status).map_err(|reject| Failure::from(reject).of_listing())?;
+            let listed = self.fs.list(&self.reader(), path, Freshness::Once).await;
+            listed.map_err(|error| Failure::from(error).of_listing())?;
         }
         Ok(status)
     }
@@ -150,7 +152,7 @@ impl<'a> Walker<'a> {
                 (level.directory.status, level.has_more, level.after) =
                     (Ok(page.parent), page.next.is_some(), page.next);
             }
-            Err(failure) => (level.directory.status, level.has_more) = (Err(failure), false),
+            Err(failure) => (level.directory.status, level.has_more) = (Err(failure.of_listing()), false),
         }
         yield_now().await;
     }
