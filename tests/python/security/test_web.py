@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import re
 import socket
 import ssl
 
@@ -33,6 +34,12 @@ def assert_refused(page, status, cause):
 
 def assert_audited(cluster, cause, count=1, **wanted):
     eventually(lambda: sum(cause in str(it) for it in cluster.audit(**wanted)) >= count, what=f"a record of {cause}")
+
+
+def log_out(port, context, cookie):
+    token = re.search(r'name="token" value="([^"]+)"', fetch(port, "/masters", context, cookie).text)[1]
+    form = {"Content-Type": "application/x-www-form-urlencoded"}
+    return fetch(port, "/logout", context, cookie | form, f"token={token}")
 
 
 def test_only_probes_work_without_https_and_a_credential(secured, ports, scraper):
@@ -122,6 +129,26 @@ def test_every_page_needs_a_session_which_ends_with_its_credential(secured, port
     assert fetch(port, "/", context, cookie).status == open_link(link, context).status == 403
 
 
+def test_a_logout_or_a_revocation_ends_copies_of_the_cookie(secured, ports):
+    def live_tokens():
+        return {json.loads(line)["id"] for line in secured.admin.cli("token", "ls", "--json").splitlines()}
+
+    def statuses(cookie):
+        return [fetch(port, path, context, cookie).status for path in ["/files", "/metrics"]]
+
+    port, context = ports["master"], secured.authority.context()
+    cookie = session(secured.admin.cli("fsadmin", "ui"), context)
+    assert statuses(cookie) == [200, 200]
+    assert log_out(port, context, cookie).status == 303
+    assert statuses(cookie) == [403, 401]
+
+    earlier = live_tokens()
+    cookie = session(secured.admin.cli("fsadmin", "ui"), context)
+    [record] = live_tokens() - earlier
+    secured.admin.cli("token", "revoke", record)
+    assert statuses(cookie) == [403, 401]
+
+
 def test_stalled_connections_give_way_to_real_ones(ports, scraper):
     beginnings = [b"", b"\x16\x03\x01", b"GET /metrics HTTP/1.1\r\nHost:"]
     with contextlib.ExitStack() as stack:
@@ -184,6 +211,8 @@ def test_a_secured_group_forwards_events_and_reports_its_health(start_group):
     eventually(lambda: "The doctor found nothing wrong" in fetch(port, "/", context, cookie).text)
     assert f"https://127.0.0.1:{port}" in fetch(standby, "/", context, cookie).text
     assert str(port) not in fetch(standby, "/", context).text
+    assert log_out(standby, context, cookie).status == 303
+    assert fetch(port, "/", context, cookie).status == 403
 
     for n in set(group.MASTERS) - {leader}:
         group.kill(n)

@@ -1,6 +1,7 @@
 """Clients of the web UI, and a reader of the audit log."""
 
 import dataclasses
+import html
 import http.client
 import json
 import re
@@ -17,7 +18,7 @@ def login_link(cluster):
     return cluster.cli("fsadmin", "ui").strip()
 
 
-def address(page, **parameters):
+def address(page, /, **parameters):
     return f"{page}?{urllib.parse.urlencode(parameters)}"
 
 
@@ -26,6 +27,10 @@ class Response:
     status: int
     headers: http.client.HTTPMessage
     text: str
+
+    def words(self) -> str:
+        """Returns the text of the page without its markup."""
+        return " ".join(html.unescape(re.sub(r"<[^>]*>", " ", self.text)).split())
 
 
 class Visitor:
@@ -49,6 +54,16 @@ class Visitor:
 
     def post(self, target, **form):
         return self._send("POST", target, urllib.parse.urlencode(form))
+
+    def act(self, action: str, **parameters: object) -> str:
+        """Performs an action, and returns the address of the page that shows its result."""
+        response = self.post(address(f"/actions/{action}", **parameters), token=self.form_token())
+        assert response.status == 303, response.text
+        return response.headers["Location"]
+
+    def wait_for(self, target: str, text: str) -> str:
+        """Reloads a page until it shows `text`, and returns its words."""
+        return eventually(lambda: text in (words := self.get(target).words()) and words, 60, f"{text!r} on {target}")
 
     def form_token(self):
         return re.search(r'name="token" value="([^"]+)"', self.get("/masters").text)[1]

@@ -3,11 +3,13 @@
 import json
 import urllib.parse
 
-from conftest import eventually
+import pytest
+
+from conftest import Group, eventually
 from stores.s3 import ACCESS_KEY, SECRET_KEY
 from web.support import AUDITED, PRIVATE_PAGES, PUBLIC_PAGES, Visitor, address, audit_record, login_link
 
-ACTIONS = [address(f"/actions/{name}", path="/data/f") for name in ["load", "free", "pin", "unpin"]]
+ACTIONS = [address(f"/actions/{name}", path="/data/f") for name in ["load", "free", "pin", "unpin", "refresh"]]
 ACTIONS += [address(f"/actions/{name}", job=1) for name in ["cancel", "retry"]]
 
 
@@ -74,6 +76,92 @@ def test_tokens_are_for_superusers_of_one_cluster_and_expire(start_local):
     assert admin.get("/login?" + urllib.parse.urlsplit(link["url"]).query).status == 403
 
 
+def test_a_copy_of_the_cookie_is_refused_after_a_logout(start_local):
+    cluster = start_local(AUDITED)
+    (cluster.store / "payroll.csv").write_text("x")
+    link = "/login?" + urllib.parse.urlsplit(login_link(cluster)).query
+    admin, other = Visitor(cluster.ports["web"]), Visitor.logged_in(cluster)
+    admin.cookie = admin.get(link).headers["Set-Cookie"].partition(";")[0]
+    assert "payroll.csv" in admin.get("/files").text
+    token = admin.form_token()
+
+    def assert_ended():
+        responses = [admin.get("/files"), admin.post("/actions/pin?path=/payroll.csv", token=token), admin.get(link)]
+        assert [response.status for response in responses] == [403] * 3
+        assert cluster.cli("fs", "pin") == "" and other.get("/files").status == 200
+
+    for _ in ["click", "second click"]:
+        assert "Max-Age=0" in admin.post("/logout", token=token).headers["Set-Cookie"]
+    assert_ended()
+    audit_record(cluster, web=True, operation="LogOut", result="OK")
+    cluster.restart()
+    assert_ended()
+
+
+@pytest.mark.full
+def test_a_logout_on_a_standby_ends_the_session_on_every_master(tmp_path):
+    def statuses(cookie):
+        for visitor in visitors:
+            visitor.cookie = cookie
+        return [visitor.get("/settings").status for visitor in visitors]
+
+    def log_in():
+        link = urllib.parse.urlsplit(group.run("fsadmin", "ui").strip())
+        cookie = Visitor(link.port).get(f"/login?{link.query}").headers["Set-Cookie"].partition(";")[0]
+        eventually(lambda: statuses(cookie) == [200] * 3)
+        return cookie
+
+    group = Group(tmp_path / "group")
+    try:
+        group.form()
+        visitors = [Visitor(ports["web"]) for ports in group.ports]
+        kept, ended = log_in(), log_in()
+        leader = group.leader()
+        standby, absent = (leader + 1) % 3, (leader + 2) % 3
+        group.stop_master(absent)
+        assert visitors[standby].post("/logout", token=visitors[standby].form_token()).status == 303
+        assert visitors[leader].get("/files").status == 403
+        eventually(lambda: visitors[standby].get("/settings").status == 403)
+
+        group.kill(leader)
+        visitors[standby].cookie = kept
+        refused = visitors[standby].post("/logout", token=visitors[standby].form_token())
+        assert refused.status == 503 and "still logged in" in refused.text and "Set-Cookie" not in refused.headers
+
+        # This master has missed the logout, and no other can tell it.
+        group.kill(standby)
+        group.start_master(absent)
+        eventually(lambda: group.metric(absent, "Master_IsLeader") == 0)
+        assert visitors[absent].get("/settings").status == 403
+
+        for n in [leader, standby]:
+            group.start_master(n)
+        for n in group.MASTERS:
+            group.caught_up(n)
+        eventually(lambda: statuses(kept) == [200] * 3)
+        assert statuses(ended) == [403] * 3
+    finally:
+        group.stop()
+
+
+def test_a_login_leads_to_the_requested_page_and_never_to_another_site(start_local):
+    cluster = start_local()
+    visitor, page = Visitor(cluster.ports["web"]), address("/files", path="/a; b\n%", filter="c")
+    link = "/login?" + urllib.parse.urlsplit(login_link(cluster)).query
+    visitor.cookie = visitor.get(page).headers.get("Set-Cookie", "").partition(";")[0]
+    assert visitor.get(link).headers["Location"] == page
+
+    for target in ["http://127.0.0.1:1/files", "//127.0.0.1:1/files", "/\\127.0.0.1:1", "/logout", ""]:
+        visitor.cookie = f"goosefs-page={urllib.parse.quote(target)}"
+        assert visitor.get(link).headers["Location"] == "/"
+        assert visitor.get(address("/filter", page=target)).status == 400
+
+
+def test_the_login_link_has_the_host_name_that_the_port_is_bound_to(start_local):
+    cluster = start_local({"goosefs.master.hostname": "localhost", "goosefs.master.web.bind.host": "localhost"})
+    assert urllib.parse.urlsplit(login_link(cluster)).hostname == "localhost"
+
+
 def test_no_page_shows_a_secret(start_cluster, bucket):
     bucket.put("payroll.csv", b"x")
     webhook_token = "goosefs.master.ufs.active.sync.webhook.token"
@@ -118,13 +206,18 @@ def test_bad_parameters_get_an_error_page(start_local):
     for target, status, words in [
         ("/files?path=relative", 400, "is not absolute"),
         ("/files?path=/absent", 404, "/absent"),
-        ("/files?path=/a&path=/b", 400, "path"),
-        ("/files?block=-1", 400, "block"),
+        ("/files?path=/a&path=/b", 400, "repeated parameter"),
+        ("/files?block=-1", 400, "invalid or repeated parameter"),
+        ("/jobs?job=abc", 400, "Go to Jobs"),
+        ("/logout", 405, "nothing was changed"),
+        ("/actions/pin?path=/", 405, "nothing was changed"),
         ("/files?path=/%00", 400, "Invalid request"),
         ("/jobs?job=99", 404, "does not exist"),
         ("/?period=forever", 200, "Overview"),
     ]:
         response = admin.get(target)
         assert response.status == status and words in response.text, (target, response.text)
-    assert admin.post("/actions/delete", token=admin.form_token()).status == 404
+        assert "deserialize" not in response.text
+    for action in ["delete", "%ff"]:
+        assert admin.post(f"/actions/{action}", token=admin.form_token()).status == 404
     assert admin.post("/actions/load", token=admin.form_token()).status == 400

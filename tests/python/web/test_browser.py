@@ -10,7 +10,7 @@ import pytest
 from conftest import eventually
 from freshness.support import INTERVAL, is_cached
 from jobs.conftest import MUST_CACHE, start_job, stat
-from web.support import PRIVATE_PAGES, PUBLIC_PAGES, login_link
+from web.support import PRIVATE_PAGES, PUBLIC_PAGES, address, login_link
 
 pytestmark = pytest.mark.full
 
@@ -116,6 +116,66 @@ def test_load_pin_free_and_cancel(admin, cluster, bucket, proxy):
         admin.follow("Jobs")
         admin.press(f"Cancel job {job}")
         assert "Canceled" in admin.text() and stat(cluster, job)["status"] == "CANCELED"
+
+
+def test_the_overview_withdraws_healthy_and_shows_a_stalled_store_without_a_reload(admin, proxy):
+    admin.reload_until("Healthy")
+    with proxy.hold():
+        eventually(lambda: admin.page.reload() and "Healthy" not in admin.text(), 90)
+        assert "Checking" in admin.text() and "checks passed" not in admin.text()
+        admin.main.get_by_text("no successful response").wait_for()
+        assert "Needs attention" in admin.text()
+
+
+def test_loading_the_root_needs_a_confirmation(admin, cluster):
+    admin.page.set_viewport_size({"width": 340, "height": 700})
+    admin.open("/files")
+    admin.main.get_by_text("Load…").click()
+    assert admin.main.get_by_text("every namespace").bounding_box()["x"] >= 0
+    assert cluster.run("job", "stat", 1).returncode == 1
+    admin.press("Load")
+    assert stat(cluster, 1)["type"] == "LOAD"
+
+
+def test_a_double_click_starts_one_job_whose_page_refreshes_until_it_ends(admin, cluster, bucket, proxy):
+    bucket.put("set/f", b"x")
+    admin.open("/files", path="/data/set")
+    with proxy.hold("GetObject"):
+        # The button's position is known beforehand, because the page cannot be examined while it navigates.
+        box = admin.page.get_by_role("button", name="Load", exact=True).bounding_box()
+        admin.page.mouse.dblclick(box["x"] + 5, box["y"] + 5, delay=100)
+        admin.main.get_by_role("button", name="Cancel job").wait_for()
+        assert cluster.run("job", "stat", 2).returncode == 1
+    admin.main.get_by_text("Completed").wait_for()
+    assert admin.page.locator("meta[http-equiv=refresh]").count() == 0
+
+
+def test_a_page_keeps_refreshing_after_a_change_of_period_or_filter(admin):
+    for target, period in [("/activity", "10 s"), ("/", "24 h"), ("/namespaces", "7 d"), ("/settings", None)]:
+        admin.open(target, live="true")
+        admin.follow(period) if period else admin.press("Filter")
+        assert "live=true" in admin.page.url, target
+    with admin.page.expect_navigation():
+        pass
+
+
+def test_filter_and_refresh_work_in_a_directory_with_a_line_break_after_a_login(page, start_local):
+    cluster = start_local()
+    directory = cluster.store / "line\nbreak"
+    directory.mkdir()
+    for name in ["a1", "b1"]:
+        (directory / name).write_text("x")
+    deep_link = f"http://127.0.0.1:{cluster.ports['web']}" + address("/files", path="/line\nbreak")
+    page.page.goto(deep_link)
+    page.page.goto(login_link(cluster))
+    assert page.page.url == deep_link
+
+    page.page.get_by_label("Names starting with").fill("a")
+    page.press("Filter")
+    assert page.main.get_by_role("rowheader").all_inner_texts() == ["a1"]
+    (directory / "a2").write_text("x")
+    page.press("Refresh")
+    assert page.main.get_by_role("rowheader").all_inner_texts() == ["a1", "a2"]
 
 
 def test_pages_cover_a_directory_and_a_file_without_store_requests(page, start_cluster, bucket, proxy, tmp_path):

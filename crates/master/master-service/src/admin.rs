@@ -322,7 +322,7 @@ impl Admin for AdminService {
         self.services.require_superuser(&principal, "log in to the web UI")?;
         self.services.shared().must_lead()?;
         let credential = rpc::security::authenticated(request.extensions()).map(|identity| identity.credential.clone());
-        let (url, valid) = super::ui_tokens::login_link(&self.services, self.web_addr, &principal.user, credential);
+        let (url, valid) = super::ui_tokens::login_link(&self.services, self.web_addr, &principal, credential).await?;
         Ok(Response::new(WebLoginResponse { url, valid_ms: u64::try_from(valid.as_millis()).unwrap_or(u64::MAX) }))
     }
 

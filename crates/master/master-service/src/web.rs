@@ -1,5 +1,7 @@
 //! Addresses and headers of the web port.
 
+pub mod forward;
+
 use axum::http::{HeaderMap, header};
 use master_shared::Shared;
 

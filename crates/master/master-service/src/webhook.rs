@@ -1,32 +1,24 @@
 //! `POST /sync/events` on the web port: receives a bucket's event notifications for active sync.
 
-mod forward;
-
 use super::web::authorization;
+use super::web::forward::{self, Forwarder, Refusal, read_body};
 use crate::background::Services;
 use axum::Json;
-use axum::body::{Body, Bytes};
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, post};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use forward::Forwarder;
 use master_background::active_sync::parse_events;
 use ring::hmac;
 use rpc::security::web::Visitor;
 use serde_json::json;
 use std::sync::Arc;
-use std::time::Duration;
 use tonic::Status;
 use types::Secret;
 
 pub const PATH: &str = "/sync/events";
 const TOKEN_SETTING: &str = "goosefs.master.ufs.active.sync.webhook.token";
-const BODY_BYTES_MAX: usize = 2 << 20;
-const BODY_TIMEOUT: Duration = Duration::from_secs(30);
-
-type Refusal = (StatusCode, String);
 
 struct Webhook {
     services: Services,
@@ -70,15 +62,6 @@ async fn receive(State(webhook): State<Arc<Webhook>>, request: Request) -> Resul
         );
     }
     Ok(Json(json!({ "queued": services.active_sync.notify(&events.objects) })).into_response())
-}
-
-async fn read_body(body: Body) -> Result<Bytes, Refusal> {
-    tokio::time::timeout(BODY_TIMEOUT, axum::body::to_bytes(body, BODY_BYTES_MAX))
-        .await
-        .map_err(|_| (StatusCode::REQUEST_TIMEOUT, format!("the body did not arrive within {BODY_TIMEOUT:?}\n")))?
-        .map_err(|_| {
-            (StatusCode::PAYLOAD_TOO_LARGE, format!("the body exceeds {BODY_BYTES_MAX} bytes; send fewer events\n"))
-        })
 }
 
 fn has_token(headers: &HeaderMap, token: &Secret) -> bool {

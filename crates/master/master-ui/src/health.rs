@@ -10,7 +10,7 @@ use types::{Clock, Monotonic};
 
 /// A result is reused for this long, because each run sends a request to every under store.
 const RESULT_LIFETIME: Duration = Duration::from_secs(10);
-/// A page waits this long for a new result, and then shows the previous one.
+/// A page waits this long for a new result, and then reports that the checks are running.
 const PAGE_WAIT: Duration = Duration::from_secs(2);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -36,7 +36,7 @@ impl Health {
     pub async fn run(self: Arc<Self>, rpc_address: SocketAddr) {
         loop {
             self.requested.notified().await;
-            if self.is_fresh(&self.latest.borrow()) {
+            if self.is_fresh(self.latest.borrow().as_deref()) {
                 continue;
             }
             let findings = match &self.doctor {
@@ -54,11 +54,12 @@ impl Health {
         self.requested.notify_one();
         let mut latest = self.latest.subscribe();
         // After a timeout the run continues, for the next page.
-        let _ = tokio::time::timeout(PAGE_WAIT, latest.wait_for(|checkup| self.is_fresh(checkup))).await;
+        let _ = tokio::time::timeout(PAGE_WAIT, latest.wait_for(|checkup| self.is_fresh(checkup.as_deref()))).await;
         latest.borrow().clone()
     }
 
-    fn is_fresh(&self, checkup: &Option<Arc<Checkup>>) -> bool {
-        checkup.as_ref().is_some_and(|checkup| self.clock.monotonic() - checkup.ended < RESULT_LIFETIME)
+    /// Returns whether a result is recent enough to describe the present.
+    pub fn is_fresh(&self, checkup: Option<&Checkup>) -> bool {
+        checkup.is_some_and(|checkup| self.clock.monotonic() - checkup.ended < RESULT_LIFETIME)
     }
 }

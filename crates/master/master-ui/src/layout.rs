@@ -2,11 +2,11 @@
 
 use super::actions;
 use super::visit::Visit;
+use axum::http::Uri;
 use axum::response::{Html, IntoResponse, Response};
 use maud::{DOCTYPE, Markup, html};
 
 const REFRESH_SECONDS: u32 = 5;
-const LIVE: &str = "live=true";
 
 /// A page in the navigation, and the conditions for showing it.
 #[derive(PartialEq, Eq, Debug)]
@@ -27,7 +27,19 @@ pub const WORKERS: Section = Section { title: "Workers", path: "/workers", ..OVE
 pub const MASTERS: Section = Section { title: "Masters", path: "/masters", needs_login: false, needs_leader: false };
 pub const SETTINGS: Section = Section { title: "Settings", path: "/settings", needs_login: true, needs_leader: false };
 
-const NAVIGATION: [Section; 9] = [OVERVIEW, ACTIVITY, FILES, NAMESPACES, JOBS, SYNC_POINTS, WORKERS, MASTERS, SETTINGS];
+static NAVIGATION: [Section; 9] =
+    [OVERVIEW, ACTIVITY, FILES, NAMESPACES, JOBS, SYNC_POINTS, WORKERS, MASTERS, SETTINGS];
+
+impl Section {
+    pub fn at(path: &str) -> Option<&'static Section> {
+        NAVIGATION.iter().find(|section| section.path == path)
+    }
+}
+
+/// Parses an address that a browser has sent. Accepts only the pages of this UI, so a redirect to it stays on this site.
+pub fn page_address(text: &str) -> Option<Uri> {
+    text.parse::<Uri>().ok().filter(|uri| uri.authority().is_none() && Section::at(uri.path()).is_some())
+}
 
 pub fn page(visit: &Visit, current: Option<&Section>, content: &Markup) -> Response {
     let (config, is_leader) = (&visit.shared().config, visit.shared().leads());
@@ -40,7 +52,7 @@ pub fn page(visit: &Visit, current: Option<&Section>, content: &Markup) -> Respo
                 meta charset="utf-8";
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 meta name="color-scheme" content="light dark";
-                @if can_refresh && visit.query.live { meta http-equiv="refresh" content=(REFRESH_SECONDS); }
+                @if can_refresh && visit.is_live() { meta http-equiv="refresh" content=(REFRESH_SECONDS); }
                 title { @if let Some(section) = current { (section.title) " · " } "GooseFS" }
                 link rel="stylesheet" href="/assets/style.css";
                 link rel="icon" href="/assets/icon.svg";
@@ -77,22 +89,18 @@ pub fn page(visit: &Visit, current: Option<&Section>, content: &Markup) -> Respo
 fn session(visit: &Visit) -> Markup {
     match &visit.session {
         Some(session) => html! {
-            (super::widgets::name(&session.user))
+            (super::widgets::name(&session.holder.user))
             (actions::form(visit, "/logout", &html! { button { "Log out" } }))
         },
         None => html! { a.button href="/login" { "Log in" } },
     }
 }
 
-/// Renders the link that toggles automatic reloading. Reloading is opt-in, because it moves the keyboard focus and
-/// interrupts screen readers.
+/// Renders the link that toggles automatic reloading, which moves the keyboard focus and interrupts screen readers.
 fn refresh_switch(visit: &Visit) -> Markup {
-    let parameters = visit.uri.query().unwrap_or_default().split('&');
-    let kept = parameters.filter(|parameter| !parameter.is_empty() && !parameter.starts_with("live="));
-    let query: Vec<&str> = kept.chain((!visit.query.live).then_some(LIVE)).collect();
     html! {
-        a href={ (visit.uri.path()) "?" (query.join("&")) } {
-            @if visit.query.live { "Stop refreshing" } @else { "Refresh every " (REFRESH_SECONDS) " s" }
+        a href=(visit.link(&[("live", &(!visit.is_live()).to_string())])) {
+            @if visit.is_live() { "Stop refreshing" } @else { "Refresh every " (REFRESH_SECONDS) " s" }
         }
     }
 }

@@ -7,6 +7,7 @@ mod actions;
 mod cached_share;
 mod chart;
 pub mod endpoints;
+mod filter;
 mod health;
 mod layout;
 mod login;
@@ -31,6 +32,7 @@ use master_service::background::Services;
 use master_service::files::Files;
 use master_service::jobs::JobService;
 use master_service::tables::TableService;
+use master_service::web::forward::Forwarder;
 use maud::Markup;
 use problem::Problem;
 use proto::Observed;
@@ -57,6 +59,7 @@ pub struct Ui {
     jobs: Audited<JobService>,
     tables: Audited<TableService>,
     health: Arc<Health>,
+    forwarder: Forwarder,
 }
 
 impl Ui {
@@ -70,6 +73,7 @@ impl Ui {
             tables: auditor.wrap(Arc::new(TableService(services.clone()))),
             admin: auditor.wrap(admin),
             health: Arc::new(Health::new(services.shared())),
+            forwarder: Forwarder::new(&services.shared().config.security),
             services,
             groups,
         }
@@ -94,11 +98,13 @@ pub fn routes(ui: Arc<Ui>) -> Router {
         .merge(page(&layout::MASTERS, pages::masters::render))
         .merge(page(&layout::SETTINGS, pages::settings::render))
         .route("/actions/{action}", post(actions::perform))
+        .route(filter::PATH, get(filter::apply))
         .route("/login", get(login::log_in))
         .route("/logout", post(login::log_out))
         .route("/assets/style.css", asset("text/css; charset=utf-8", include_str!("style.css")))
         .route("/assets/icon.svg", asset("image/svg+xml", include_str!("icon.svg")))
         .fallback(|visit: Visit| async move { Problem::no_such_page().page(&visit, None) })
+        .method_not_allowed_fallback(|visit: Visit| async move { Problem::WrongMethod.page(&visit, None) })
         .layer(DefaultBodyLimit::max(FORM_BYTES_MAX))
         .layer(axum::middleware::map_response(add_security_headers))
         .with_state(ui)

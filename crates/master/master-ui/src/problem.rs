@@ -21,6 +21,8 @@ pub enum Problem {
     InvalidLink,
     /// A form lacks its session's token, as one sent by another site does.
     ForeignForm,
+    /// The address exists, but not for the method of the request.
+    WrongMethod,
     Standby,
     Failed(Status),
 }
@@ -48,6 +50,10 @@ impl Problem {
         Problem::Failed(Status::not_found("There is no page at this address."))
     }
 
+    pub fn invalid_address() -> Problem {
+        Problem::Failed(Status::invalid_argument("This address has an invalid or repeated parameter."))
+    }
+
     pub fn failure(&self) -> Failure<'_> {
         let (code, message) = match self {
             Problem::LoginRequired => (Code::Unauthenticated, "The request has no valid session."),
@@ -57,6 +63,9 @@ impl Problem {
                 "The request did not come from a page of this session, so nothing was changed. Reload the page and \
                  try again.",
             ),
+            Problem::WrongMethod => {
+                (Code::InvalidArgument, "This address cannot be used in this way, so nothing was changed.")
+            }
             Problem::Standby => (Code::Unavailable, "This master is a standby"),
             Problem::Failed(status) => return status.into(),
         };
@@ -66,6 +75,7 @@ impl Problem {
     pub fn page(&self, visit: &Visit, section: Option<&Section>) -> Response {
         let Failure { code, message } = self.failure();
         let (status, title) = match rpc::kind_of(&Status::new(code, "")) {
+            _ if matches!(self, Problem::WrongMethod) => (StatusCode::METHOD_NOT_ALLOWED, "Invalid request"),
             ErrorKind::Invalid => (StatusCode::BAD_REQUEST, "Invalid request"),
             ErrorKind::NotFound => (StatusCode::NOT_FOUND, "Not found"),
             ErrorKind::Denied | ErrorKind::Unauthenticated => (StatusCode::FORBIDDEN, "Not allowed"),
@@ -79,7 +89,7 @@ impl Problem {
             Problem::LoginRequired => login::prompt("Log in to continue"),
             Problem::InvalidLink => login::prompt(message),
             Problem::Standby => standby(visit, section),
-            Problem::ForeignForm | Problem::Failed(_) => html! {
+            Problem::ForeignForm | Problem::WrongMethod | Problem::Failed(_) => html! {
                 section.card.message role="alert" {
                     h1 { (title) }
                     p { (widgets::message(message)) }
@@ -88,7 +98,8 @@ impl Problem {
                 }
             },
         };
-        (status, layout::page(visit, section, &content)).into_response()
+        let resumes = matches!(self, Problem::LoginRequired) && Section::at(visit.uri.path()).is_some();
+        (status, resumes.then(|| [login::remember_page(visit)]), layout::page(visit, section, &content)).into_response()
     }
 }
 

@@ -13,12 +13,22 @@ pub const NONE: &str = "–";
 
 /// Builds an address from a fixed path and the parameters that are not empty.
 pub fn link(path: &str, parameters: &[(&str, &str)]) -> String {
-    let mut link = path.to_owned();
-    for (index, (name, value)) in parameters.iter().filter(|(_, value)| !value.is_empty()).enumerate() {
-        let separator = if index == 0 { '?' } else { '&' };
-        link.push_str(&format!("{separator}{name}={}", utf8_percent_encode(value, ESCAPED_IN_QUERY)));
-    }
-    link
+    link_keeping(path, None, parameters)
+}
+
+/// Like [`link`], but also keeps the other parameters of `query`.
+pub fn link_keeping(path: &str, query: Option<&str>, parameters: &[(&str, &str)]) -> String {
+    let is_replaced = |pair: &str| parameters.iter().any(|(name, _)| pair.split('=').next() == Some(*name));
+    let kept = query.unwrap_or_default().split('&').filter(|pair| !pair.is_empty() && !is_replaced(pair));
+    let added = parameters.iter().filter(|(_, value)| !value.is_empty());
+    let added = added.map(|(name, value)| format!("{name}={}", escape(value)));
+    let pairs: Vec<String> = kept.map(str::to_owned).chain(added).collect();
+    if pairs.is_empty() { path.to_owned() } else { format!("{path}?{}", pairs.join("&")) }
+}
+
+/// Percent-encodes the value of a parameter or a cookie.
+pub fn escape(value: &str) -> String {
+    utf8_percent_encode(value, ESCAPED_IN_QUERY).to_string()
 }
 
 pub fn file_link(path: &str) -> String {

@@ -1,9 +1,9 @@
 //! One request to the UI: its parameters, its session, and its access to the master's services.
 
-use super::Ui;
 use super::layout::Section;
 use super::login::Session;
 use super::problem::Problem;
+use super::{Ui, text};
 use axum::Form;
 use axum::extract::rejection::FormRejection;
 use axum::extract::{FromRequestParts, Query};
@@ -11,12 +11,13 @@ use axum::http::Uri;
 use axum::http::request::Parts;
 use axum::response::Response;
 use master_service::audit_log::{Call, Failure, Interface};
-use master_service::ui_tokens::{self as tokens, Holder, Purpose};
+use master_service::ui_tokens::{self as tokens, Purpose};
 use master_shared::Shared;
 use master_shared::error::Error;
 use rpc::security::web::Visitor;
 use serde::Deserialize;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use tonic::Status;
 use tonic::transport::server::TcpConnectInfo;
 use types::{GfsPath, Principal, Proof};
@@ -34,8 +35,10 @@ pub struct Parameters {
     pub block: usize,
     pub job: Option<u64>,
     pub period: String,
-    /// Whether the page reloads itself.
-    pub live: bool,
+    /// Whether the page reloads itself. By default it does so only while it shows work in progress.
+    pub live: Option<bool>,
+    /// The address of the page that a filter applies to.
+    pub page: String,
     pub token: String,
 }
 
@@ -53,6 +56,9 @@ pub struct Visit {
     pub query: Parameters,
     pub session: Option<Session>,
     pub visitor: Arc<Visitor>,
+    /// A proxy has received the request over HTTPS.
+    pub is_behind_tls: bool,
+    is_in_progress: AtomicBool,
 }
 
 impl FromRequestParts<Arc<Ui>> for Visit {
@@ -66,10 +72,12 @@ impl FromRequestParts<Arc<Ui>> for Visit {
             query: Parameters::default(),
             session: ui.session(&visitor, &parts.headers).await,
             visitor,
+            is_behind_tls: parts.headers.get("x-forwarded-proto").is_some_and(|protocol| protocol == "https"),
+            is_in_progress: AtomicBool::new(false),
         };
         match Query::<Parameters>::try_from_uri(&parts.uri) {
             Ok(Query(query)) => Ok(Visit { query, ..visit }),
-            Err(rejection) => Err(Problem::from(Error::Invalid(rejection.body_text())).page(&visit, None)),
+            Err(_) => Err(Problem::invalid_address().page(&visit, Section::at(parts.uri.path()))),
         }
     }
 }
@@ -85,6 +93,21 @@ impl Visit {
             "" => Ok(GfsPath::root()),
             text => GfsPath::parse(text).map_err(|error| Error::Rejected(error.into())),
         }
+    }
+
+    /// Returns the address of this page with some parameters replaced. An empty value removes its parameter.
+    pub fn link(&self, parameters: &[(&str, &str)]) -> String {
+        text::link_keeping(self.uri.path(), self.uri.query(), parameters)
+    }
+
+    /// Records that the page shows work in progress.
+    pub fn mark_in_progress(&self) {
+        self.is_in_progress.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns whether the page reloads itself.
+    pub fn is_live(&self) -> bool {
+        self.query.live.unwrap_or_else(|| self.is_in_progress.load(Ordering::Relaxed))
     }
 
     /// Returns whether the visitor may learn nothing about the cluster.
@@ -105,7 +128,7 @@ impl Visit {
 
     /// Returns the session's user. Only superusers obtain a login link, so the user acts as one.
     pub fn principal(&self) -> Result<Principal, Problem> {
-        let user = self.session.as_ref().ok_or(Problem::LoginRequired)?.user.clone();
+        let user = self.session.as_ref().ok_or(Problem::LoginRequired)?.holder.user.clone();
         Ok(Principal { user, groups: vec![self.shared().config.supergroup.clone()], proof: Proof::Claimed })
     }
 
@@ -122,16 +145,17 @@ impl Visit {
         let (session, shared) = (self.session.as_ref()?, self.shared());
         let lifetime = shared.config.ui.session_lifetime;
         let purpose = Purpose::Form(&session.token);
-        Some(tokens::issue(&self.ui.services.key, purpose, &Holder::default(), shared.clock.unix(), lifetime))
+        let holder = tokens::Holder { credential: None, ..session.holder.clone() };
+        Some(tokens::issue(&self.ui.services.key, purpose, &holder, shared.clock.unix(), lifetime))
     }
 
-    /// Checks that a POST request comes from a form of this session.
-    pub fn check_form(&self, form: SignedForm) -> Result<(), Problem> {
-        let session = self.session.as_ref().ok_or(Problem::LoginRequired)?;
+    /// Checks that a POST request comes from a form of `session`, and returns the form's token.
+    pub fn check_form(&self, session: Option<&Session>, form: SignedForm) -> Result<String, Problem> {
+        let session = session.ok_or(Problem::LoginRequired)?;
         let Form(FormToken { token }) = form.map_err(|_| Problem::ForeignForm)?;
         let now = self.shared().clock.unix();
         let verified = tokens::verify(&self.ui.services.key, Purpose::Form(&session.token), &token, now);
-        verified.map(drop).ok_or(Problem::ForeignForm)
+        verified.map(|_| token).ok_or(Problem::ForeignForm)
     }
 
     /// Records a request that was refused before it reached a service, and returns the refusal.
@@ -141,7 +165,7 @@ impl Visit {
             self.visitor.refuse("", Status::unauthenticated(problem.failure().message));
             return problem;
         }
-        let user = self.session.as_ref().map_or("", |session| session.user.as_str());
+        let user = self.session.as_ref().map_or("", |session| session.holder.user.as_str());
         self.audit(user, operation, path, Some(problem.failure()));
         problem
     }

@@ -1,6 +1,7 @@
 //! Fragments that several pages share.
 
 use super::text;
+use super::visit::Visit;
 use journal::MemberId;
 use master_service::web::origin;
 use master_shared::{GroupView, Shared};
@@ -147,12 +148,12 @@ impl Period {
         Duration::from_secs(u64::from(self.units) * self.unit_seconds)
     }
 
-    /// Renders links to the page at `path` for each period.
-    pub fn selector(self, path: &str) -> Markup {
+    /// Renders links to this page for each period.
+    pub fn selector(self, visit: &Visit) -> Markup {
         html! {
             nav.tabs aria-label="Period" {
                 @for period in Period::ALL {
-                    a href=(text::link(path, &[("period", period.key)])) aria-current=[(period == self).then_some("true")] {
+                    a href=(visit.link(&[("period", period.key)])) aria-current=[(period == self).then_some("true")] {
                         (period.units) " " (period.unit_symbol)
                     }
                 }

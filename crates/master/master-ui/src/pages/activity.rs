@@ -2,9 +2,9 @@
 
 use crate::chart::hit_ratio_curve;
 use crate::problem::Problem;
+use crate::text;
 use crate::visit::Visit;
 use crate::widgets::{self, Tone, badge};
-use crate::{layout, text};
 use master_service::savings::SavingsService;
 use maud::{Markup, html};
 use proto::admin::savings_server::Savings as _;
@@ -34,7 +34,7 @@ pub async fn render(visit: Arc<Visit>) -> Result<Markup, Problem> {
     let seconds = report.period_ms as f64 / 1_000.0;
     let user = |name: &str| widgets::name(if name.is_empty() { "(others)" } else { name });
     Ok(html! {
-        div.heading { h1 { "Activity" } (period_selector(period)) }
+        div.heading { h1 { "Activity" } (period_selector(&visit, period)) }
         div.columns { (advice(&report.diagnoses)) (hit_ratio_curve::render(&report.hit_ratios)) }
         @if report.directories.is_empty() {
             (widgets::empty("No reads in this period", "A running job that does not appear here reads from its host's page cache, or does not use GooseFS.", None))
@@ -50,11 +50,11 @@ pub async fn render(visit: Arc<Visit>) -> Result<Markup, Problem> {
     })
 }
 
-fn period_selector(current: u64) -> Markup {
+fn period_selector(visit: &Visit, current: u64) -> Markup {
     html! {
         nav.tabs aria-label="Period" {
             @for seconds in PERIODS_SECONDS {
-                a href={ (layout::ACTIVITY.path) "?period=" (seconds) } aria-current=[(seconds == current).then_some("true")] {
+                a href=(visit.link(&[("period", &seconds.to_string())])) aria-current=[(seconds == current).then_some("true")] {
                     (text::duration(std::time::Duration::from_secs(seconds)))
                 }
             }

@@ -1,7 +1,7 @@
 //! The file browser: one page of a directory, or the blocks of a file.
 
 mod blocks;
-mod listing;
+pub mod listing;
 
 use crate::actions::Action;
 use crate::problem::Problem;
@@ -38,13 +38,13 @@ pub async fn render(visit: Arc<Visit>) -> Result<Markup, Problem> {
     let (is_held, pins) = pinned.await?;
     let is_pinned = pins.inodes.contains(&inode);
     let content = match info.folder() {
-        true => listing::render(&visit, &path, is_loaded, &pins).await?,
+        true => listing::render(&visit, &path, is_loaded, &pins, is_held).await?,
         false => blocks::render(&visit, &info),
     };
     Ok(html! {
         div.heading {
             h1.path { (breadcrumbs(&path)) }
-            @if is_held { (badge(Tone::Plain, if is_pinned { "Pinned" } else { "Pinned by a parent" })) }
+            (pin_badge(is_pinned, is_held))
             (actions(&visit, &path, is_pinned))
         }
         (content)
@@ -53,6 +53,11 @@ pub async fn render(visit: Arc<Visit>) -> Result<Markup, Problem> {
 
 fn freshness(load: LoadMetadataPType) -> Option<wire::Freshness> {
     Some(wire::Freshness { load: load.into(), sync_interval_ms: -1 })
+}
+
+/// Renders the pin of an entry, which is either its own or held by an ancestor.
+fn pin_badge(is_pinned: bool, is_held: bool) -> Markup {
+    html! { @if is_pinned || is_held { (badge(Tone::Plain, if is_pinned { "Pinned" } else { "Pinned by a parent" })) } }
 }
 
 fn breadcrumbs(path: &GfsPath) -> Markup {
@@ -71,23 +76,30 @@ fn breadcrumbs(path: &GfsPath) -> Markup {
 
 fn actions(visit: &Visit, path: &GfsPath, is_pinned: bool) -> Markup {
     let form = |action: Action, button: Markup| action.form(visit, path.as_str(), &button);
+    let load = form(Action::Load, html! { button.primary { "Load" } });
+    let free = form(Action::Free, html! { button.danger { "Free" } });
+    let eviction =
+        html! { "Evict " (widgets::name(path.as_str())) " from the cache? Pinned and unpersisted files stay." };
     html! {
         div.actions {
-            (form(Action::Load, html! { button.primary { "Load" } }))
+            @if path.is_root() {
+                (confirmation("Load…", &html! { "Load every file of every namespace into the cache?" }, &load))
+            } @else {
+                (load)
+            }
             @if is_pinned {
                 (form(Action::Unpin, html! { button { "Unpin" } }))
             } @else {
                 (form(Action::Pin, html! { button { "Pin" } }))
             }
-            details.confirm {
-                summary.button { "Free…" }
-                div.card {
-                    p { "Evict " (widgets::name(path.as_str())) " from the cache? Pinned and unpersisted files stay." }
-                    (form(Action::Free, html! { button.danger { "Free" } }))
-                }
-            }
+            (confirmation("Free…", &eviction, &free))
         }
     }
+}
+
+/// Renders a button that reveals a question and the form that confirms it.
+fn confirmation(label: &str, question: &Markup, form: &Markup) -> Markup {
+    html! { details.confirm name="confirm" { summary.button { (label) } div.card { p { (question) } (form) } } }
 }
 
 fn cached_share(info: &FileInfo) -> Markup {

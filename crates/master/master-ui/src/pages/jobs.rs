@@ -5,17 +5,27 @@ use crate::problem::Problem;
 use crate::visit::Visit;
 use crate::widgets::{self, Tone, badge, definition_list, notice};
 use crate::{layout, text};
+use master_background::jobs::is_listing_failure;
 use maud::{Markup, html};
+use proto::admin::admin_server::Admin as _;
 use proto::admin::jobs_server::Jobs as _;
-use proto::admin::{GetJobRequest, JobState, JobStatus, JobTally, ListJobsRequest};
+use proto::admin::{GetJobRequest, JobKind, JobState, JobStatus, JobTally, ListJobsRequest, ListPinsRequest};
 use proto::convert::job::done_percent;
 use std::sync::Arc;
+use types::GfsPath;
+
+/// Maximum pins that the page of a job names.
+const PINS_MAX: usize = 10;
 
 pub async fn render(visit: Arc<Visit>) -> Result<Markup, Problem> {
     if let Some(id) = visit.query.job {
         // Waiting a moment lets a small job finish before the page that follows its submission is shown.
-        let job = visit.ui.jobs.get_job(visit.request(GetJobRequest { id, wait: true })?).await?;
-        return Ok(details(&visit, job.get_ref()));
+        let job = visit.ui.jobs.get_job(visit.request(GetJobRequest { id, wait: true })?).await?.into_inner();
+        if matches!(job.state(), JobState::Created | JobState::Running) {
+            visit.mark_in_progress();
+        }
+        let unfreed = unfreed(&visit, &job).await?;
+        return Ok(details(&visit, &job, &unfreed));
     }
     let jobs = visit.ui.jobs.list_jobs(visit.request(ListJobsRequest {})?).await?.into_inner().jobs;
     let followed_tables = super::followed_tables::render(&visit).await?;
@@ -44,11 +54,7 @@ pub async fn render(visit: Arc<Visit>) -> Result<Markup, Problem> {
     })
 }
 
-fn details(visit: &Visit, job: &JobStatus) -> Markup {
-    let tally = |tally: Option<JobTally>| {
-        let JobTally { files, bytes } = tally.unwrap_or_default();
-        html! { (text::counted(files, "file")) ", " (text::bytes(bytes)) }
-    };
+fn details(visit: &Visit, job: &JobStatus, unfreed: &Markup) -> Markup {
     let failures = html! {
         @for failure in &job.failures {
             tr { th scope="row" { (widgets::file_link(&failure.path)) } td.text.whole { (widgets::message(&failure.reason)) } }
@@ -60,6 +66,7 @@ fn details(visit: &Visit, job: &JobStatus) -> Markup {
             div.actions { (action(visit, job)) }
         }
         @if !job.error.is_empty() { (notice(Tone::Bad, &widgets::message(&job.error))) }
+        (unfreed)
         section.card.wide {
             (definition_list(&[
                 ("Type", html! { (kind(job)) }),
@@ -69,14 +76,54 @@ fn details(visit: &Visit, job: &JobStatus) -> Markup {
                 ("Total", tally(job.total)),
                 ("Done", tally(job.done)),
                 ("Skipped", tally(job.skipped)),
-                ("Failed", tally(job.failed)),
+                ("Failed", failed(job)),
                 ("User", widgets::name(if job.user.is_empty() { "(cluster)" } else { &job.user })),
                 ("Submitted", html! { (text::time(job.queued_unix_ms)) }),
                 ("Updated", html! { (text::time(job.updated_unix_ms)) }),
             ]))
         }
-        @if !job.failures.is_empty() { div.stacked { (widgets::table("Failures", &["File", "Error"], &failures)) } }
+        @if !job.failures.is_empty() { div.stacked { (widgets::table("Failures", &["Path", "Error"], &failures)) } }
     }
+}
+
+fn tally(tally: Option<JobTally>) -> Markup {
+    let JobTally { files, bytes } = tally.unwrap_or_default();
+    html! { (text::counted(files, "file")) ", " (text::bytes(bytes)) }
+}
+
+/// Renders the count of failures, in which a job includes the directories that it could not list.
+fn failed(job: &JobStatus) -> Markup {
+    let JobTally { files: count, bytes } = job.failed.unwrap_or_default();
+    let listings = job.failures.iter().filter(|failure| is_listing_failure(&failure.reason)).count() as u64;
+    let files = tally(Some(JobTally { files: count.saturating_sub(listings), bytes }));
+    html! {
+        @if listings == 0 {
+            (files)
+        } @else if count > job.failures.len() as u64 {
+            // A job keeps the reasons of its first failures only.
+            (text::count(count)) " listings and files, " (text::bytes(bytes))
+        } @else {
+            (text::counted(listings, "listing")) @if count > listings { " and " (files) }
+        }
+    }
+}
+
+/// Explains the files that a free has skipped, and names the pins that now hold files of its first path.
+async fn unfreed(visit: &Visit, job: &JobStatus) -> Result<Markup, Problem> {
+    let skipped = job.skipped.unwrap_or_default().files;
+    let Some(path) = GfsPath::parse(&job.path).ok().filter(|_| job.kind() == JobKind::Free && skipped > 0) else {
+        return Ok(html! {});
+    };
+    let mut pins = visit.ui.admin.list_pins(visit.request(ListPinsRequest {})?).await?.into_inner().paths;
+    pins.retain(|pin| GfsPath::parse(pin).is_ok_and(|pin| pin.is_within(&path) || path.is_within(&pin)));
+    let content = html! {
+        @for pin in pins.iter().take(PINS_MAX) {
+            p { (widgets::file_link(pin)) " is pinned, so its data stays in the cache. Unpin it first." }
+        }
+        @if pins.len() > PINS_MAX { p { "Further pins: " (text::count((pins.len() - PINS_MAX) as u64)) "." } }
+        p { "The job skipped " (text::counted(skipped, "file")) ". It frees only unpinned files that are cached and persisted." }
+    };
+    Ok(notice(if pins.is_empty() { Tone::Plain } else { Tone::Warning }, &content))
 }
 
 fn kind(job: &JobStatus) -> String {
@@ -94,10 +141,12 @@ fn paths(job: &JobStatus) -> Markup {
 }
 
 fn state(job: &JobStatus) -> Markup {
+    let has_freed_nothing = job.kind() == JobKind::Free && !job.dry_run && job.done.unwrap_or_default().files == 0;
     match job.state() {
         JobState::Created => badge(Tone::Plain, "Queued"),
         JobState::Running if job.waits_for_worker => badge(Tone::Warning, "Waiting for a worker"),
         JobState::Running => badge(Tone::Plain, if job.scanning { "Scanning" } else { "Running" }),
+        JobState::Completed if has_freed_nothing => badge(Tone::Warning, "Completed, nothing freed"),
         JobState::Completed => badge(Tone::Good, "Completed"),
         JobState::Failed => badge(Tone::Bad, "Failed"),
         JobState::Canceled => badge(Tone::Warning, "Canceled"),

@@ -5,14 +5,14 @@ mod rates;
 
 use crate::cached_share;
 use crate::problem::Problem;
+use crate::text;
 use crate::visit::Visit;
 use crate::widgets::{self, Period, Tone, badge, definition_list};
-use crate::{layout, text};
-use master_background::savings::Row;
+use master_background::savings::{Report, Row};
 use maud::{Markup, html};
 use meta::Mount;
 use std::sync::Arc;
-use types::{FreshnessPolicy, ReadPolicy, WriteType};
+use types::{FreshnessPolicy, ReadPolicy, Usage, WriteType};
 
 pub async fn render(visit: Arc<Visit>) -> Result<Markup, Problem> {
     let period = Period::named(&visit.query.period);
@@ -47,11 +47,12 @@ pub async fn render(visit: Arc<Visit>) -> Result<Markup, Problem> {
                 (traffic(report.namespaces.iter().find(|row| row.path == mount.path.as_str()), &report.prices.currency))
             }
         }
+        (remaining_rows(&report, &mounts))
     };
     let headers =
         ["Namespace", "Under store", "Cached", "#Read", "#From the cache", "#Store requests", "#Estimated savings"];
     Ok(html! {
-        div.heading { h1 { "Namespaces" } (period.selector(layout::NAMESPACES.path)) }
+        div.heading { h1 { "Namespaces" } (period.selector(&visit)) }
         div.stacked { (widgets::table("Namespaces", &headers, &rows)) }
         (cached_share::footnote(&shares))
         (quotas::render(&limits))
@@ -60,6 +61,31 @@ pub async fn render(visit: Arc<Visit>) -> Result<Markup, Problem> {
             (widgets::empty("Only the root store is mounted", "To mount a bucket, run:", Some("goosefs ns create NAME s3://BUCKET/")))
         }
     })
+}
+
+/// Renders the usage that belongs to no present namespace, and the total that the overview shows.
+fn remaining_rows(report: &Report, mounts: &[Mount]) -> Markup {
+    let currency = &report.prices.currency;
+    let row = |name: &str, note: &str, figures: Markup| {
+        html! { tr { th scope="row" { (widgets::name(name)) } td.text.whole.muted colspan="2" { (note) } (figures) } }
+    };
+    let is_mounted = |path: &str| mounts.iter().any(|mount| mount.path.as_str() == path);
+    let cross_zone_savings = -report.prices.cross_zone_cost(report.cross_zone_bytes);
+    html! {
+        @for usage in report.namespaces.iter().filter(|usage| !is_mounted(&usage.path)) {
+            @if usage.path == Usage::OTHERS {
+                (row("Others", "Free cache space, and traffic whose namespace is unknown", traffic(Some(usage), currency)))
+            } @else {
+                (row(&usage.path, "Deleted namespace", traffic(Some(usage), currency)))
+            }
+        }
+        @if report.cross_zone_bytes > 0 {
+            (row("Between zones", &format!("{} crossed zones", text::bytes(report.cross_zone_bytes)), html! {
+                td.number colspan="4" data-label="Estimated savings" { (text::money(cross_zone_savings, currency)) }
+            }))
+        }
+        (row("Total", "", traffic(Some(&report.total), currency)))
+    }
 }
 
 fn traffic(row: Option<&Row>, currency: &str) -> Markup {

@@ -4,9 +4,9 @@ mod findings;
 mod traffic;
 
 use crate::problem::Problem;
+use crate::text;
 use crate::visit::Visit;
 use crate::widgets::{Period, bar, definition_list};
-use crate::{layout, text};
 use master_background::savings::Report;
 use master_fs::FileSystem;
 use master_shared::error::Error;
@@ -46,7 +46,7 @@ pub async fn render(visit: Arc<Visit>) -> Result<Markup, Problem> {
     };
     let unpersisted = unpersisted(&visit.ui.services, &capacity).await?;
     Ok(html! {
-        div.heading { h1 { "Overview" } (period.selector(layout::OVERVIEW.path)) }
+        div.heading { h1 { "Overview" } (period.selector(&visit)) }
         (findings::render(&visit, checkup.as_deref(), capacity.live))
         (tiles(&report, &capacity, period))
         div.columns { (traffic::charts(&report, &series, period)) }

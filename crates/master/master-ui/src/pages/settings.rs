@@ -1,9 +1,9 @@
 //! The settings that this master started with, and their sources.
 
 use crate::problem::Problem;
+use crate::text;
 use crate::visit::Visit;
 use crate::widgets;
-use crate::{layout, text};
 use master_shared::config::ui::ShownSetting;
 use maud::{Markup, html};
 use std::sync::Arc;
@@ -16,11 +16,7 @@ pub async fn render(visit: Arc<Visit>) -> Result<Markup, Problem> {
     Ok(html! {
         h1 { "Settings" }
         p.muted { "This master started with these values. Workers and clients read their own settings." }
-        form.inline role="search" action=(layout::SETTINGS.path) {
-            label for="filter" { "Keys containing" }
-            input #filter name="filter" type="search" value=(visit.query.filter);
-            button { "Filter" }
-        }
+        (crate::filter::form(&visit, "Keys containing"))
         (group("Configured", &configured))
         (group("Defaults", &defaults))
         @if configured.is_empty() && defaults.is_empty() {

@@ -1,9 +1,9 @@
 //! A file's attributes, and the locations of its blocks.
 
 use super::{PAGE_ROWS, cached_share, persistence};
+use crate::text;
 use crate::visit::Visit;
 use crate::widgets::{self, definition_list};
-use crate::{layout, text};
 use maud::{Markup, html};
 use proto::grpc::file::FileInfo;
 use types::{AclScope, Mode};
@@ -12,7 +12,7 @@ pub fn render(visit: &Visit, info: &FileInfo) -> Markup {
     let bytes = |bytes: i64| text::bytes(u64::try_from(bytes).unwrap_or(0));
     let (first, blocks) = (visit.query.block, &info.file_block_infos);
     let next = first.saturating_add(PAGE_ROWS);
-    let link = |block: usize| text::link(layout::FILES.path, &[("path", info.path()), ("block", &block.to_string())]);
+    let link = |block: usize| visit.link(&[("block", &block.to_string())]);
     let rows = html! {
         @for (index, placed) in blocks.iter().enumerate().skip(first).take(PAGE_ROWS) {
             @let block = placed.block_info.clone().unwrap_or_default();

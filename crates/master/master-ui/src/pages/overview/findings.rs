@@ -9,6 +9,13 @@ use master_shared::config::ui::DoctorFinding;
 use maud::{Markup, html};
 
 pub fn render(visit: &Visit, checkup: Option<&Checkup>, live_workers: usize) -> Markup {
+    let is_checking = !visit.ui.health.is_fresh(checkup);
+    if is_checking {
+        visit.mark_in_progress();
+    }
+    // Slow checks often mean a new fault, so an old success is withheld. Old failures stay until they are disproved.
+    let has_passed = |it: &Checkup| it.findings.as_ref().is_ok_and(|all| all.iter().all(|one| one.text.is_empty()));
+    let checkup = checkup.filter(|checkup| !(is_checking && has_passed(checkup)));
     let result = checkup.map(|checkup| &checkup.findings);
     let findings = result.and_then(|result| result.as_deref().ok()).unwrap_or_default();
     let (passed, mut failed): (Vec<_>, Vec<_>) = findings.iter().partition(|finding| finding.text.is_empty());
@@ -16,10 +23,10 @@ pub fn render(visit: &Visit, checkup: Option<&Checkup>, live_workers: usize) -> 
     let outages = outages(visit, live_workers);
     let (tone, verdict) = match result {
         _ if !outages.is_empty() || failed.iter().any(|finding| finding.is_problem) => (Tone::Bad, "Needs attention"),
-        Some(Ok(_)) if failed.is_empty() => (Tone::Good, "Healthy"),
-        Some(Ok(_)) => (Tone::Warning, "Degraded"),
-        Some(Err(_)) => (Tone::Warning, "Unknown"),
-        None => (Tone::Plain, "Checking"),
+        Some(Ok(_)) if !is_checking && failed.is_empty() => (Tone::Good, "Healthy"),
+        Some(Ok(_)) if !is_checking => (Tone::Warning, "Degraded"),
+        Some(Err(_)) if !is_checking => (Tone::Warning, "Unknown"),
+        _ => (Tone::Plain, "Checking"),
     };
     let age = checkup.map(|checkup| text::duration(visit.shared().clock.monotonic() - checkup.ended));
     html! {
@@ -31,9 +38,9 @@ pub fn render(visit: &Visit, checkup: Option<&Checkup>, live_workers: usize) -> 
                     Some(Ok(_)) if failed.is_empty() => {},
                     Some(Ok(_)) => span { "The doctor found " (tally(&failed)) },
                     Some(Err(_)) => span { "The doctor checks could not run" },
-                    None => span { "The doctor checks are still running; reload in a moment" },
+                    None => span { "The doctor checks are running" },
                 }
-                @if let Some(age) = age { span.muted { (age) " ago" } }
+                @if let Some(age) = age { span.muted { (age) " ago" @if is_checking { "; checking again" } } }
             }
             @for outage in outages { div.finding { h2 { (outage) } } }
             // With a session, the doctor's finding says this for every server.
@@ -42,7 +49,7 @@ pub fn render(visit: &Visit, checkup: Option<&Checkup>, live_workers: usize) -> 
             }
             @for finding in &failed { (render_finding(visit, finding)) }
             @if let Some(Err(error)) = result { div.finding { (details(visit, error)) } }
-            @if !passed.is_empty() {
+            @if !is_checking && !passed.is_empty() {
                 details {
                     summary { (passed.len()) " of " (findings.len()) " checks passed" }
                     ul { @for finding in passed { li { b { (text::label(finding.category)) ": " } (finding.verified) } } }

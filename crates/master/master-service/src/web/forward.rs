@@ -1,9 +1,8 @@
-//! Forwards event notifications from a standby to the leader's web port.
+//! Forwards event notifications and logouts from a standby to the leader's web port.
 
-use super::{PATH, Refusal, read_body};
+use super::origin;
 use crate::background::Services;
-use crate::web::origin;
-use axum::body::Body;
+use axum::body::{Body, Bytes};
 use axum::extract::Request;
 use axum::http::{StatusCode, header};
 use axum::response::Response;
@@ -20,6 +19,10 @@ const CONCURRENT_MAX: usize = 64;
 /// Amazon EventBridge waits five seconds for a response.
 const TIMEOUT: Duration = Duration::from_secs(4);
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
+const BODY_BYTES_MAX: usize = 2 << 20;
+const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub type Refusal = (StatusCode, String);
 
 pub struct Forwarder {
     client: MasterClient,
@@ -38,12 +41,22 @@ pub fn leader_origin(services: &Services) -> Option<String> {
     Some(origin(services.shared(), member.address.rsplit_once(':')?.0, port))
 }
 
+/// Reads the body of a request, with limits on its size and on the wait.
+pub async fn read_body(body: Body) -> Result<Bytes, Refusal> {
+    tokio::time::timeout(BODY_TIMEOUT, axum::body::to_bytes(body, BODY_BYTES_MAX))
+        .await
+        .map_err(|_| (StatusCode::REQUEST_TIMEOUT, format!("the body did not arrive within {BODY_TIMEOUT:?}\n")))?
+        .map_err(|_| {
+            (StatusCode::PAYLOAD_TOO_LARGE, format!("the body exceeds {BODY_BYTES_MAX} bytes; send fewer events\n"))
+        })
+}
+
 impl Forwarder {
     pub fn new(security: &Security) -> Forwarder {
         Forwarder { client: MasterClient::new(security), slots: Semaphore::new(CONCURRENT_MAX) }
     }
 
-    /// Sends an authenticated request to the master at `leader`, and returns its response.
+    /// Sends an authenticated POST request to the master at `leader`, and returns its response.
     pub async fn send(&self, leader: Option<String>, request: Request) -> Result<Response, Refusal> {
         let (parts, body) = request.into_parts();
         let Some(leader) = leader.filter(|_| !parts.headers.contains_key(FORWARDED)) else {
@@ -54,9 +67,11 @@ impl Forwarder {
             return Err((StatusCode::TOO_MANY_REQUESTS, message));
         };
         let body = read_body(body).await?;
-        let mut request = Request::post(format!("{leader}{PATH}")).header(FORWARDED, "1");
-        if let Some(credential) = parts.headers.get(header::AUTHORIZATION) {
-            request = request.header(header::AUTHORIZATION, credential);
+        let mut request = Request::post(format!("{leader}{}", parts.uri.path())).header(FORWARDED, "1");
+        for name in [header::AUTHORIZATION, header::CONTENT_TYPE, header::COOKIE] {
+            for value in parts.headers.get_all(&name) {
+                request = request.header(&name, value);
+            }
         }
         let exchange = async {
             let (parts, body) = self.client.request(request.body(body.into())?).await?.into_parts();
@@ -74,7 +89,7 @@ impl Forwarder {
         };
         Err((
             StatusCode::BAD_GATEWAY,
-            format!("cannot forward the event to the leader at {leader}: {message}; retry\n"),
+            format!("cannot forward the request to the leader at {leader}: {message}; retry\n"),
         ))
     }
 }
@@ -102,7 +117,7 @@ mod tests {
         let ((listener, standby), forwarder) = (listen().await, Arc::new(Forwarder::new(&Security::default())));
         let (its_leader, its_forwarder) = (standby.clone(), forwarder.clone());
         let to_itself = move |request: Request| async move { its_forwarder.send(its_leader, request).await };
-        tokio::spawn(axum::serve(listener, axum::Router::new().route(PATH, post(to_itself))).into_future());
+        tokio::spawn(axum::serve(listener, axum::Router::new().route("/", post(to_itself))).into_future());
         assert_eq!(status(&forwarder, standby).await, StatusCode::SERVICE_UNAVAILABLE);
     }
 
