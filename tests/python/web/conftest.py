@@ -1,5 +1,7 @@
 """Fixtures: `page` is a Chromium tab without a session, and `admin` the same tab logged in to `cluster`."""
 
+import contextlib
+
 import pytest
 
 import extras
@@ -33,12 +35,15 @@ def browser():
 
 @pytest.fixture
 def page(browser, tmp_path):
+    from playwright.sync_api import Error
+
     with browser.new_context(viewport={"width": 1280, "height": 800}) as context:
         context.set_default_timeout(TIMEOUT_MS)
         tab = Tab(context.new_page())
         yield tab
-        # pytest keeps the directory only if the test failed.
-        tab.page.screenshot(path=tmp_path / "last-page.png", full_page=True)
+        # pytest keeps the directory only if the test failed. A page that is reloading itself may yield no picture.
+        with contextlib.suppress(Error):
+            tab.page.screenshot(path=tmp_path / "last-page.png", full_page=True, timeout=5_000)
     assert tab.violations == []
 
 

@@ -157,6 +157,7 @@ def test_a_page_keeps_refreshing_after_a_change_of_period_or_filter(admin):
         assert "live=true" in admin.page.url, target
     with admin.page.expect_navigation():
         pass
+    admin.follow("Stop refreshing")
 
 
 def test_filter_and_refresh_work_in_a_directory_with_a_line_break_after_a_login(page, start_local):
