@@ -131,6 +131,32 @@ def test_a_symbolic_link_reads_as_its_target_also_after_a_rename(cluster, store,
     assert not store.objects
 
 
+@pytest.mark.parametrize("vendor", [Cos])
+def test_an_appendable_object_is_renamed_copied_and_appended_to(cluster, store, s3):
+    for key in ["app.log", "large.log"]:
+        store.put(key, LARGE, {"x-cos-object-type": "appendable", "x-cos-meta-note": "kept"})
+    copies = store.refuse(where=lambda request: "x-cos-copy-source" in request.headers, status=409, code="Conflict")
+    s3.copy_object(Bucket="data", Key="copy.log", CopySource="data/app.log")
+    cluster.cli("fs", "mv", "/data/app.log", "/data/old.log")
+    assert store.contents() == dict.fromkeys(["copy.log", "large.log", "old.log"], LARGE)
+    assert store.objects["old.log"].metadata["x-cos-meta-note"] == "kept"
+    if reason := why_unavailable():
+        pytest.skip(reason)
+    with Mount(cluster) as mount:
+        subprocess.run(["sh", "-ec", 'echo two >>"$0"', mount / "large.log"], check=True)
+        eventually(lambda: store.objects["large.log"].data == LARGE + b"two\n")
+    assert not copies.requests
+
+
+@pytest.mark.parametrize("vendor", [Cos])
+def test_an_object_is_renamed_although_cos_refuses_its_class(cluster, store):
+    name = "x-cos-storage-class"
+    store.put("a", b"data", {name: "INTELLIGENT_TIERING"})
+    store.refuse(where=lambda request: name in request.headers, status=400, code="NotSupportedStorageClass")
+    cluster.cli("fs", "mv", "/data/a", "/data/b")
+    assert store.contents() == {"b": b"data"}
+
+
 @pytest.mark.parametrize(
     ("vendor", "classes"),
     [

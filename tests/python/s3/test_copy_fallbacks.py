@@ -3,6 +3,7 @@
 import pytest
 from botocore.exceptions import ClientError
 
+from conftest import eventually
 from networks.data import content, put_in_parts
 from stores import copy_quirks, quirks
 from stores.copy_quirks import MIB, SCALES, SMALL, THRESHOLD
@@ -143,14 +144,40 @@ def test_an_object_without_annotations_is_copied_in_parts(start_copier, proxy):
     assert count(proxy, "UploadPartCopy") == SMALL.parts
 
 
-@pytest.mark.parametrize(("is_denied", "advice"), [(False, "its annotations"), (True, "s3:ListObjectAnnotations")])
-def test_an_object_too_large_to_keep_its_annotations_is_not_renamed(cluster, bucket, proxy, is_denied, advice):
+def test_an_object_too_large_to_keep_its_annotations_is_not_renamed(cluster, bucket, proxy):
     bucket.put("a", b"data")
-    copy_quirks.keep_annotations(proxy, {"a"}, is_denied=is_denied)
+    copy_quirks.keep_annotations(proxy, {"a"})
     copy_quirks.exaggerate_length(proxy, "a", 4, 6 << 30)
     proxy.refuse("UploadPartCopy")
-    assert advice in cluster.run("fs", "mv", "/data/a", "/data/b").stderr
+    assert "its annotations" in cluster.run("fs", "mv", "/data/a", "/data/b").stderr
     assert bucket.keys() == ["a"] and not proxy.requests(("CreateMultipartUpload", "CopyObject"))
+
+
+@pytest.mark.own_cluster
+def test_a_large_object_is_renamed_with_one_warning_if_its_annotations_cannot_be_listed(cluster, bucket, proxy):
+    def complete(request):
+        etag = bucket.put(request.key, b"data")["ETag"]
+        return 200, [], f"<CompleteMultipartUploadResult><ETag>{etag}</ETag></CompleteMultipartUploadResult>".encode()
+
+    bucket.put("a", b"data")
+    copy_quirks.keep_annotations(proxy, set(), is_denied=True)
+    copy_quirks.exaggerate_length(proxy, "[abc]", 4, 6 << 30)
+    proxy.respond("UploadPartCopy", body=b'<CopyPartResult><ETag>"part"</ETag></CopyPartResult>')
+    proxy.compute("CompleteMultipartUpload", complete)
+    cluster.cli("fs", "mv", "/data/a", "/data/b")
+    cluster.cli("fs", "mv", "/data/b", "/data/c")
+    assert bucket.keys() == ["c"] and count(proxy, "UploadPartCopy") == 2 * 96 and count(proxy, "CopyObject") == 0
+    assert cluster.output().count("s3:ListObjectAnnotations") == 1
+    eventually(lambda: "s3:ListObjectAnnotations" in cluster.cli("fsadmin", "doctor", "capabilities"))
+
+
+@pytest.mark.parametrize("length", [MIB, SMALL.length])
+def test_a_renamed_standard_object_does_not_get_the_buckets_default_class(start_copier, proxy, length):
+    copy_quirks.add_headers(proxy, {"Server": "AmazonS3"})
+    proxy.refuse(where=lambda request: "annotation" in request.query, status=501, code="NotImplemented")
+    start_copier(copy_quirks.Scale(length, 0, SMALL.flags)).copy("rename", "a", "b")
+    (request,) = proxy.requests(("CopyObject", "CreateMultipartUpload"))
+    assert request.headers["x-amz-storage-class"] == "STANDARD"
 
 
 @pytest.mark.parametrize("encryption", [{}, {"ServerSideEncryption": "AES256"}], ids=["plain", "encrypted"])

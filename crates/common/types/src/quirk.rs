@@ -31,6 +31,8 @@ pub enum Quirk {
     NoMultipartSourceIfMatch,
     /// A dot at the end of a name would be dropped.
     NoTrailingDots,
+    /// The credential may not list annotations, and an object that only parts can copy was copied regardless.
+    UnreadableAnnotations,
 }
 
 impl Quirk {
@@ -50,6 +52,7 @@ impl Quirk {
         Quirk::NoBackslashes,
         Quirk::NoMultipartSourceIfMatch,
         Quirk::NoTrailingDots,
+        Quirk::UnreadableAnnotations,
     ];
 
     /// Returns the name that reports use.
@@ -70,6 +73,7 @@ impl Quirk {
             Quirk::NoTrailingDots => "no-trailing-dots",
             Quirk::NoBackslashes => "no-backslashes",
             Quirk::NoMultipartSourceIfMatch => "no-multipart-source-if-match",
+            Quirk::UnreadableAnnotations => "unreadable-annotations",
         }
     }
 
@@ -96,6 +100,9 @@ impl Quirk {
             Quirk::NoTrailingDots => "a name cannot end in a dot",
             Quirk::NoMultipartSourceIfMatch => {
                 "a copy of a large file can take a version that another program writes at that moment"
+            }
+            Quirk::UnreadableAnnotations => {
+                "without s3:ListObjectAnnotations, a rename or copy of an object above 5 GB drops any annotations"
             }
             Quirk::UnquotedEtags | Quirk::UnorderedListings => return None,
         })

@@ -2,18 +2,19 @@
 
 use super::Bucket;
 use super::copy::is_refusal;
-use super::request::Head;
-use super::transport::text;
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
 use http::Method;
-use http::header::SERVER;
-use types::Endpoint;
+use types::{Quirk, Quirks};
 
 impl Bucket {
-    /// Returns whether `object` is in Amazon S3. Many other stores ignore an unknown query, and send the object.
-    pub(super) fn may_have_annotations(&self, object: &Head) -> bool {
-        text(&object.headers, &SERVER) == Some("AmazonS3") || Endpoint::parse(&self.url).service() == Some("s3")
+    /// Warns once that copies in parts may drop annotations. The quirk makes `doctor` show that too.
+    pub(super) fn report_unreadable_annotations(&self) {
+        let quirk = Quirk::UnreadableAnnotations;
+        if !self.has(quirk) {
+            self.learned.add(Quirks::NONE.with(quirk));
+            tracing::warn!(uri = %self.uri, "{}", quirk.weaker_guarantee().unwrap_or_default());
+        }
     }
 
     /// Returns false also if the store does not know the request.

@@ -3,6 +3,7 @@
 use super::network::Transport;
 use super::options::BucketOptions;
 use super::provider::Provider;
+use super::request::Head;
 use super::s3::{Credential, endpoint_url, service_url, virtual_host};
 use super::sign::SigningTransport;
 use super::{ObjectStore, bad_setting, credential, network};
@@ -10,6 +11,11 @@ use crate::error::UfsError;
 use crate::property::{Properties, Setting};
 use crate::uri::{Scheme, StoreUri};
 use std::sync::Arc;
+
+/// Returns whether APPEND Object has created this object. COS does not copy those.
+pub(super) fn is_appendable(head: &Head) -> bool {
+    head.headers.get("x-cos-object-type").is_some_and(|kind| kind == "appendable")
+}
 
 /// The address and credential of a COS bucket.
 #[derive(Clone, Debug)]

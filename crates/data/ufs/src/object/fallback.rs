@@ -18,7 +18,7 @@ use types::Quirk;
 const SOURCE_BYTES: usize = 6 << 20;
 const CONCURRENT_PARTS: usize = 4;
 
-/// A behaviour of a store to which copies adapt. It may cost time, but weakens no guarantee.
+/// A behaviour of a store to which copies adapt. It may cost time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Fallback {
@@ -55,7 +55,7 @@ impl Fallback {
             }
             Fallback::UnreadableTags => "tags cannot be read, so a large copy takes one request",
             Fallback::UnreadableAnnotations => {
-                "without s3:ListObjectAnnotations, a large copy takes one request, and one above 5 GB is refused"
+                "without s3:ListObjectAnnotations, a large copy takes one request, and one above 5 GB drops any annotations"
             }
             Fallback::RefusedPartCopies => {
                 "the store refuses to copy parts, so a large copy takes one request, and an append uploads the whole file"
@@ -108,7 +108,7 @@ impl ObjectStore {
             Err(error) if is_refusal(&error) => fallbacks.push(Fallback::UnreadableTags),
             Err(error) => return Err(error),
         }
-        if bucket.may_have_annotations(object) {
+        if bucket.is_in_amazon_s3(object) {
             match policy.run(Verb::Stat, key, RequestCost::Metadata, || bucket.has_annotations(Verb::Stat, key)).await {
                 Ok(_) => {}
                 Err(error) if is_refusal(&error) => fallbacks.push(Fallback::UnreadableAnnotations),

@@ -1,22 +1,29 @@
 //! Chooses the encryption and storage class of an object that continues another: the target of a rename, or the result
 //! of an edit. The store would otherwise reset both to the bucket's defaults.
 
-use super::Bucket;
 use super::request::Head;
 use super::transport::text;
+use super::{Bucket, STANDARD_CLASS};
 use crate::error::{Failure, UfsError};
-use http::HeaderMap;
+use http::{HeaderMap, HeaderValue};
+
+/// The error codes of S3 and of COS for a storage class.
+const CLASS_CODES: [&str; 2] = ["InvalidStorageClass", "NotSupportedStorageClass"];
 
 /// Returns whether a store has refused a request for its storage class. MinIO reports the tier to which it has moved an
 /// object as a class, but accepts no tier in a write.
 pub(super) fn refuses_class(error: &UfsError) -> bool {
-    matches!(error.failure(), Failure::BadRequest { words } if words.starts_with("InvalidStorageClass"))
+    matches!(error.failure(), Failure::BadRequest { words } if CLASS_CODES.iter().any(|code| words.starts_with(code)))
 }
 
 impl Bucket {
     /// Returns the headers for the target of a rename of `source`.
     pub(super) fn copy_headers(&self, source: &Head) -> HeaderMap {
         let mut headers = self.vendor_headers(source, &["storage-class", "website-redirect-location"]);
+        // Responses omit the standard class, but the bucket's default may be another.
+        if self.is_in_amazon_s3(source) {
+            headers.entry(self.provider.header("storage-class")).or_insert(HeaderValue::from_static(STANDARD_CLASS));
+        }
         headers.extend(self.kept_encryption(source));
         headers.extend(self.options.acl.clone());
         headers

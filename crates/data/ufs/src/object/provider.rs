@@ -3,6 +3,7 @@
 //! A provider gives the defaults. A bucket adds the quirks that its responses reveal; see [`Bucket::learn`].
 
 use super::Bucket;
+use super::request::Head;
 use super::s3::host_of;
 use super::transport::text;
 use crate::uri::Scheme;
@@ -273,6 +274,11 @@ impl Bucket {
     /// SeaweedFS derives one from the object's bytes.
     pub(super) fn chooses_content_types(&self) -> bool {
         self.provider.protocol == Protocol::Blob || self.is_seaweedfs()
+    }
+
+    /// Returns whether `object` comes from Amazon S3, which a proxy or a private endpoint may serve under another name.
+    pub(super) fn is_in_amazon_s3(&self, object: &Head) -> bool {
+        text(&object.headers, &SERVER) == Some("AmazonS3") || Endpoint::parse(&self.url).service() == Some("s3")
     }
 
     pub(super) fn is_seaweedfs(&self) -> bool {

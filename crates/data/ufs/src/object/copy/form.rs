@@ -76,11 +76,18 @@ impl CopyJob<'_> {
 
         // One request would also keep tags that the store has not announced.
         let tags = async { if keeps_tags { self.tagging_header().await } else { Ok(HeaderMap::new()) } };
-        let annotations = async { if has_plain_form { self.refuse_annotations().await } else { Ok(()) } };
+        let annotations = async { if has_plain_form { self.has_annotations().await } else { Ok(false) } };
         let (tags, annotations) = tokio::join!(Box::pin(tags), Box::pin(annotations));
         match annotations {
-            Err(error) if is_refusal(&error) && may_use_one_request => return Ok(None),
-            checked => checked?,
+            Ok(false) => {}
+            Err(error) if !is_refusal(&error) => return Err(error),
+            Ok(true) | Err(_) if may_use_one_request => return Ok(None),
+            Ok(true) => {
+                let words = "the object is too large for a copy that keeps its annotations; move it with another tool";
+                return Err(bucket.error(Verb::Copy, self.from, Failure::BadRequest { words: words.to_owned() }));
+            }
+            // Few objects have annotations, and the usual policies deny the request.
+            Err(_) => bucket.report_unreadable_annotations(),
         }
         match tags {
             Err(error) if is_refusal(&error) && may_use_one_request => return Ok(None),
@@ -100,25 +107,14 @@ impl CopyJob<'_> {
         Ok(upload)
     }
 
-    /// Fails if the source has annotations, or may have some.
-    async fn refuse_annotations(&self) -> Result<(), UfsError> {
+    async fn has_annotations(&self) -> Result<bool, UfsError> {
         let bucket = &self.store.bucket;
-        if !bucket.may_have_annotations(&self.source) {
-            return Ok(());
+        // Many other stores ignore an unknown query, and send the object.
+        if !bucket.is_in_amazon_s3(&self.source) {
+            return Ok(false);
         }
         let ask = || bucket.has_annotations(Verb::Copy, self.from);
-        let failure = match self.store.policy.run(Verb::Copy, self.from, RequestCost::Metadata, ask).await {
-            Ok(false) => return Ok(()),
-            Ok(true) => Failure::BadRequest {
-                words: "the object is too large for a copy that keeps its annotations; move it with another tool"
-                    .into(),
-            },
-            Err(error) if is_refusal(&error) => Failure::Refused {
-                words: "a copy of this size would lose any annotations, so it needs s3:ListObjectAnnotations".into(),
-            },
-            Err(error) => return Err(error),
-        };
-        Err(bucket.error(Verb::Copy, self.from, failure))
+        self.store.policy.run(Verb::Copy, self.from, RequestCost::Metadata, ask).await
     }
 }
 

@@ -1,8 +1,8 @@
-//! Copies the objects that the store's own copy would damage, by reading and writing them.
+//! Copies the objects that the store's own copy would damage or refuse, by reading and writing them.
 //!
 //! SeaweedFS compresses objects with a textual content type. Its copy holds the plain bytes but is marked as compressed,
 //! which makes it unreadable if those bytes are a gzip file. OSS copies only a symbolic link, whose target may be about
-//! to be renamed too.
+//! to be renamed too. COS does not copy appendable objects.
 
 use super::CopyJob;
 use crate::error::{Failure, UfsError, Verb};
@@ -11,7 +11,7 @@ use crate::layered::RequestCost;
 use crate::object::request::Head;
 use crate::object::transport::text;
 use crate::object::write::ObjectWriter;
-use crate::object::{ObjectStore, oss, read};
+use crate::object::{ObjectStore, cos, oss, read};
 use crate::store::{WriteOptions, Writer};
 use crate::version::ObjectVersion;
 use bytes::Bytes;
@@ -22,7 +22,7 @@ const GZIP_MAGIC: &[u8] = &[0x1f, 0x8b];
 /// The size of one read, and thus of one retry.
 const RANGE_BYTES: u64 = 8 << 20;
 
-/// Fails with `Unsupported` if the store would damage a copy of `source`.
+/// Fails with `Unsupported` if the store would damage or refuse a copy of `source`.
 pub(super) async fn check_copyable(store: &ObjectStore, source: &Head) -> Result<(), UfsError> {
     let refuse = |reason: &str| {
         let failure = Failure::Unsupported { words: reason.to_owned() };
@@ -30,6 +30,9 @@ pub(super) async fn check_copyable(store: &ObjectStore, source: &Head) -> Result
     };
     if oss::is_link(source) {
         return refuse("it copies a symbolic link instead of its content");
+    }
+    if cos::is_appendable(source) {
+        return refuse("it does not copy an appendable object");
     }
     let content_type = text(&source.headers, &CONTENT_TYPE).unwrap_or_default();
     let may_be_compressed = ["text", "xml", "script", "wav"].into_iter().any(|word| content_type.contains(word));
