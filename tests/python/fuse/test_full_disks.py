@@ -3,12 +3,14 @@
 import errno
 import os
 import subprocess
+import threading
 
 import pytest
 
 from conftest import free_ports
 from fuse.conftest import MIB, content, fails, needs_root
 from fuse.test_commands import SETUP, WRAPPER
+from stores import copy_quirks
 from stores.s3 import ACCESS_KEY, SECRET_KEY
 
 pytestmark = needs_root
@@ -78,6 +80,44 @@ def test_the_cache_and_the_spool_leave_space_on_a_small_home(run, bucket, tmp_pa
         test "$(grep -c 'os error 28' $HOME/.goosefs/mounts/*/fuse.log)" = 0
     """)
     assert bucket.contents() == {"old": data, "new": data}
+
+
+@pytest.mark.parametrize(
+    ("disk", "files", "file_mib", "part_seconds", "memory"),
+    [("64m", 3, 26, 2, "64MB"), pytest.param("200m", 16, 40, 30, "512MB", marks=pytest.mark.full)],
+)
+def test_concurrent_copies_to_a_slow_store_do_not_fill_a_small_disk(
+    run, bucket, proxy, tmp_path, disk, files, file_mib, part_seconds, memory
+):
+    def answer_late(request, forward):
+        if request.operation == "UploadPart":
+            threading.Event().wait(part_seconds)
+        return forward()
+
+    data = content(file_mib * MIB)
+    (tmp_path / "f").write_bytes(data)
+    copy_quirks.intercept(proxy, answer_late)
+    run(f"""
+        small_home {disk}
+        goosefs mount $URI "$M" -Dgoosefs.worker.process.memory.budget={memory}
+        seq {files} | xargs -P {files} -I N cp $T/f "$M/N"
+        goosefs umount "$M"
+        test "$(grep -c 'os error 28' $HOME/.goosefs/mounts/*/fuse.log)" = 0
+    """)
+    assert bucket.contents() == {str(n): data for n in range(1, files + 1)}
+
+
+def test_a_part_that_fits_neither_the_memory_nor_the_disk_names_the_local_directory(run, bucket, tmp_path):
+    (tmp_path / "f").write_bytes(content(9 * MIB))
+    run("""
+        small_home 32m
+        goosefs mount $URI "$M" --cache-dir $T/cache -Dgoosefs.worker.process.memory.budget=16MB
+        fill_home
+        truncate -s -1M $HOME/filler
+        fails "local disk is full: the memory for uploads is used up, and buffering in $HOME/.goosefs/mounts/" \
+            goosefs --mount "$M" fs copyFromLocal $T/f /${URI#s3://}/f
+    """)
+    assert bucket.keys() == []
 
 
 def test_a_mount_that_a_full_disk_ends_leaves_errors_until_the_next_one_serves(run, bucket, tmp_path):

@@ -18,11 +18,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use tokio::task::block_in_place;
 
-/// The space that the spool leaves on its file system. The journal of a store's mount is there too, and the mount ends if
-/// that cannot grow.
-const RESERVE_BYTES: u64 = 32 << 20;
-/// The reserve is at most 1/N of a small file system.
-const RESERVE_DIVISOR: u64 = 8;
 /// How much is written to a file between two measurements. A smaller file may use the reserve.
 const UNMEASURED_BYTES_MAX: u64 = 1 << 20;
 
@@ -123,7 +118,7 @@ impl SpoolFile {
 
     fn would_use_reserve(&self, range: Range<u64>) -> rustix::io::Result<bool> {
         let space = fstatvfs(&self.file)?;
-        let reserve_bytes = RESERVE_BYTES.min(space.f_blocks.saturating_mul(space.f_frsize) / RESERVE_DIVISOR);
+        let reserve_bytes = types::disk_reserve_bytes(space.f_blocks.saturating_mul(space.f_frsize));
         let free_bytes = space.f_bavail.saturating_mul(space.f_frsize);
         if space.f_blocks == 0 || free_bytes >= reserve_bytes + (range.end - range.start) {
             return Ok(false);

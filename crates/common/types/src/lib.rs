@@ -66,7 +66,7 @@ pub use recent::RecentMap;
 pub use rng::SeededRng;
 pub use sample::{Sample, SampleKind};
 pub use secret::Secret;
-pub use size::{PACKED_BYTES_MAX, signed_size, size};
+pub use size::{PACKED_BYTES_MAX, disk_reserve_bytes, signed_size, size};
 pub use text::Text;
 pub use time::{AgeMs, Monotonic, UnixMs};
 pub use timings::{Histogram, Timings};

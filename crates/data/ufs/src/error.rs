@@ -119,7 +119,7 @@ pub enum Failure {
     TimedOut { after_ms: u64 },
     #[error("the outcome is unknown: {words}; check the store before retrying")]
     OutcomeUnknown { words: String },
-    #[error("the store is full: {words}; free space or raise its quota")]
+    #[error("{}", describe_full(words))]
     Full { words: String },
     #[error("this store does not support the operation: {words}")]
     Unsupported { words: String },
@@ -133,6 +133,16 @@ pub enum Failure {
     Contradiction { words: String },
     #[error("unexpected: {words}")]
     Internal { words: String },
+}
+
+/// Begins the detail of a [`Failure::Full`] that concerns this host instead of the store.
+pub(crate) const LOCAL_DISK_FULL: &str = "the worker's local disk is full";
+
+fn describe_full(words: &str) -> String {
+    if words.starts_with(LOCAL_DISK_FULL) {
+        return words.to_owned();
+    }
+    format!("the store is full: {words}; free space or raise its quota")
 }
 
 /// A failed call: its operation, object and cause. It is cheap to clone and never contains a credential.

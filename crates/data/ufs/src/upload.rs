@@ -6,6 +6,7 @@ use crate::key::Key;
 use async_trait::async_trait;
 pub use records::{CleanupSchedule, UploadRecord, UploadRecorder};
 use std::fs::File;
+use std::path::Path;
 use std::{fmt, io};
 
 /// A share of a memory budget, released on drop.
@@ -13,7 +14,8 @@ pub type Reservation = Box<dyn Send + Sync>;
 
 /// Provides space for bytes that a writer has accepted and the store has not yet acknowledged.
 ///
-/// A writer never waits for memory, because the half-filled parts of other open writers may hold all of it.
+/// The half-filled parts of open writers may hold all memory, so a part that gets none spills to the disk. It waits only
+/// if the disk cannot spare the space either.
 pub trait UploadBuffers: Send + Sync {
     /// Reserves `bytes` (at most 1 MiB) if they are available now.
     fn try_reserve(&self, bytes: u64) -> Option<Reservation>;
@@ -21,7 +23,25 @@ pub trait UploadBuffers: Send + Sync {
     /// Creates an empty, unlinked file that is open for reading and writing. May block.
     fn spill_file(&self) -> io::Result<File>;
 
-    /// Like [`UploadBuffers::spill_file`], for a part that could also wait for memory. The file's first `bytes` must be
+    /// Returns the directory of the spill files, for messages.
+    fn spill_dir(&self) -> &Path;
+
+    /// Returns whether a spill file can grow by `bytes` without using the reserve of its disk. May block.
+    fn can_spare(&self, _file: &File, _bytes: u64) -> bool {
+        true
+    }
+
+    /// Notes that a complete part is on its way to the store, until the result is dropped.
+    fn begin_sending(&self) -> Reservation {
+        Box::new(())
+    }
+
+    /// Returns whether a part that has got no space may use the disk's reserve, because waiting would free nothing.
+    fn try_use_reserve(&self) -> bool {
+        true
+    }
+
+    /// Like [`UploadBuffers::spill_file`], for a part that would only widen its upload. The file's first `bytes` must be
     /// allocated, so that a disk that fills cannot fail the upload. Returns `None` if the part should wait. May block.
     fn overflow_file(&self, _bytes: u64) -> Option<SpillFile> {
         None

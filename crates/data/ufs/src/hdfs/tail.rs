@@ -83,6 +83,10 @@ impl Tail {
         let (buffers, spill) = (self.buffers.clone().expect("only a budget refuses memory"), self.spill.clone());
         let write = move || {
             let file = spill.map_or_else(|| buffers.spill_file().map(Arc::new), Ok)?;
+            let growth = u64::try_from(piece.len()).expect("a usize fits in u64");
+            if !buffers.can_spare(&file, growth) {
+                return Err(io::ErrorKind::StorageFull.into());
+            }
             file.write_all_at(&piece, position).map(|()| file)
         };
         self.spill = Some(spawn_blocking(write).await??);
@@ -113,6 +117,10 @@ mod tests {
 
         fn spill_file(&self) -> io::Result<File> {
             if self.has_disk { tempfile::tempfile() } else { Err(io::ErrorKind::StorageFull.into()) }
+        }
+
+        fn spill_dir(&self) -> &std::path::Path {
+            "spills".as_ref()
         }
     }
 

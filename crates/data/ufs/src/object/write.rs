@@ -7,7 +7,7 @@ use super::provider::{Protocol, may_drop_tags};
 use super::read_back::SentBytes;
 use super::request::Head;
 use super::transport::{crc32c_of, crc64_of, text};
-use super::{ObjectStore, bare_tag, checksum, copy, header_tag, info, read};
+use super::{ObjectStore, bare_tag, checksum, copy, cos, header_tag, info, read};
 use crate::error::{Failure, UfsError, Verb};
 use crate::flow::Slot;
 use crate::key::Key;
@@ -20,7 +20,6 @@ use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, checksum_combine};
 use http::header::ETAG;
 use http::{HeaderMap, HeaderValue, Method};
-use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -42,6 +41,8 @@ pub(super) struct ObjectWriter {
     headers: HeaderMap,
     /// The encryption, storage class and ACL are chosen at the first request, because an edit needs a lookup for them.
     lacks_storage_headers: bool,
+    /// The lookup of an edit has found an object that the store does not copy.
+    has_uncopyable_base: bool,
     buffer: PartBuffer,
     upload: Option<Multipart>,
     /// The turn of a single PUT, once it has waited for one.
@@ -93,6 +94,7 @@ impl ObjectWriter {
             options,
             headers,
             lacks_storage_headers: false,
+            has_uncopyable_base: false,
             buffer,
             upload: None,
             slot: None,
@@ -126,6 +128,7 @@ impl ObjectWriter {
         let look_up = || bucket.head(Verb::Write, &self.key);
         let base = Box::pin(policy.run(Verb::Write, &self.key, RequestCost::Metadata, look_up)).await?;
         bucket.check_found(&self.key, condition, base.as_ref())?;
+        self.has_uncopyable_base = base.as_ref().is_some_and(cos::is_appendable);
         self.headers.extend(base.map(|base| bucket.edit_headers(&base)).unwrap_or_default());
         Ok(true)
     }
@@ -145,7 +148,10 @@ impl ObjectWriter {
                 return Ok(());
             }
             if self.may_spill().await? {
-                return self.buffer.spill(bytes).await.map_err(|error| self.spill_error(&error));
+                self.buffer.try_spill(&mut bytes).await.map_err(|failure| self.error(failure))?;
+                if !bytes.is_empty() {
+                    self.buffer.wait_for_space().await;
+                }
             }
         }
     }
@@ -154,7 +160,7 @@ impl ObjectWriter {
     async fn may_spill(&mut self) -> Result<bool, UfsError> {
         let remaining_bytes = to_u64(self.free_bytes());
         let Some(upload) = &mut self.upload else { return Ok(true) };
-        if self.buffer.has_spill_file() || upload.in_flight() < SPILLED_PARTS_MAX {
+        if self.buffer.is_spilling() || upload.in_flight() < SPILLED_PARTS_MAX {
             return Ok(true);
         }
         if let Some(permission) = upload.try_overflow()
@@ -424,12 +430,6 @@ impl ObjectWriter {
         crc64_of(headers).filter(|_| self.prefix_bytes.is_none())
     }
 
-    fn spill_error(&self, error: &io::Error) -> UfsError {
-        let message = format!("the memory budget is used up and buffering on the worker's local disk failed: {error}");
-        let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
-        self.error(if is_full { Failure::Full { words: message } } else { Failure::Internal { words: message } })
-    }
-
     fn error(&self, failure: Failure) -> UfsError {
         self.store.bucket.error(Verb::Write, &self.key, failure)
     }
@@ -506,6 +506,10 @@ impl Writer for ObjectWriter {
         };
         let last = ranges.last().expect("a prefix has a part").clone();
         self.add_storage_headers().await?;
+        if self.has_uncopyable_base {
+            self.is_usable = true;
+            return Ok(false);
+        }
         let begin =
             Multipart::begin(&self.store, Verb::Write, &self.key, self.headers.clone(), self.options.log.clone());
         self.upload = self.store.bucket.copy_ranges(Box::pin(begin), &source, ranges).await?;

@@ -4,6 +4,7 @@ use crate::support::{S3, layered};
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -24,6 +25,9 @@ impl UploadBuffers for Budget {
         self.spills.fetch_add(1, Ordering::Relaxed);
         tempfile::tempfile()
     }
+    fn spill_dir(&self) -> &Path {
+        Path::new("spills")
+    }
 }
 
 struct NoSpace;
@@ -34,6 +38,34 @@ impl UploadBuffers for NoSpace {
     }
     fn spill_file(&self) -> io::Result<std::fs::File> {
         Err(io::ErrorKind::StorageFull.into())
+    }
+    fn spill_dir(&self) -> &Path {
+        Path::new("spills")
+    }
+}
+
+/// Memory and a disk that each refuse every other request.
+#[derive(Default)]
+struct Intermittent {
+    reservations: AtomicUsize,
+    spills: AtomicUsize,
+}
+
+impl UploadBuffers for Intermittent {
+    fn try_reserve(&self, _: u64) -> Option<Reservation> {
+        self.reservations.fetch_add(1, Ordering::Relaxed).is_multiple_of(2).then(|| Box::new(()) as Reservation)
+    }
+    fn spill_file(&self) -> io::Result<std::fs::File> {
+        tempfile::tempfile()
+    }
+    fn spill_dir(&self) -> &Path {
+        Path::new("spills")
+    }
+    fn can_spare(&self, _: &std::fs::File, _: u64) -> bool {
+        self.spills.fetch_add(1, Ordering::Relaxed).is_multiple_of(2)
+    }
+    fn try_use_reserve(&self) -> bool {
+        false
     }
 }
 
@@ -92,11 +124,29 @@ async fn parts_larger_than_the_budget_are_streamed_from_disk() {
 }
 
 #[tokio::test]
+async fn a_part_that_alternates_between_memory_and_disk_keeps_its_order() {
+    let s3 = S3::start();
+    let store = s3.store("s3://bucket");
+    let buffers = Arc::new(Intermittent::default());
+    let options = WriteOptions { buffers: Some(buffers.clone()), ..WriteOptions::default() };
+    let content = pattern(600_000, 1);
+    let mut writer = store.write(&key("o"), options).await.expect("a writer");
+    for piece in content.chunks(100_000) {
+        writer.write(content.slice_ref(piece)).await.expect("a write");
+    }
+    writer.finish().await.expect("the upload completes");
+    assert!(get(&*store, "o").await == content);
+    assert!(buffers.spills.load(Ordering::Relaxed) > 2);
+}
+
+#[tokio::test]
 async fn a_failed_spill_fails_the_upload_and_publishes_nothing() {
     let s3 = S3::start();
     let options = WriteOptions { buffers: Some(Arc::new(NoSpace)), ..WriteOptions::default() };
     let mut writer = s3.store("s3://bucket").write(&key("o"), options).await.expect("a writer");
-    assert_eq!(writer.write("x".into()).await.expect_err("no space").kind(), types::ErrorKind::Full);
+    let error = writer.write("x".into()).await.expect_err("no space");
+    assert_eq!(error.kind(), types::ErrorKind::Full);
+    assert!(error.to_string().contains("spills") && !error.to_string().contains("store is full"), "{error}");
     writer.finish().await.expect_err("bytes are missing");
     assert!(s3.server.keys("bucket", "").is_empty());
 }

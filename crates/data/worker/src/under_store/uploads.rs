@@ -2,7 +2,7 @@
 //!
 //! Uploads share a fixed part of the memory budget and spill to the work directory beyond it, so they
 //! never make a reader wait. On a link that carries more parts than fit that memory, further parts overflow to the same
-//! directory.
+//! directory. If its disk is nearly full, a writer waits for the parts that are being sent.
 //!
 //! Each multipart upload is recorded on the local disk, and the cleanup task aborts those that a crash
 //! has left open.
@@ -19,7 +19,9 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::{Notify, Semaphore};
+use tokio::time::Instant;
 use types::MountId;
 use ufs::{Reservation, SpillFile, UploadBuffers, UploadRecorder, WriteOptions};
 
@@ -30,6 +32,9 @@ const BUDGET_EIGHTHS: u64 = 3;
 const OVERFLOW_BUDGETS: u64 = 2;
 /// Parts that overflow leave this much of their disk free, because a journal or a spool may share it.
 const FREE_DISK_BYTES_MIN: u64 = 2 << 30;
+/// How long a part that may use the disk's reserve has to become complete, before another one may use it too. Its
+/// writer may be idle, or may even wait for that other one.
+const RESERVE_TURN: Duration = Duration::from_secs(5);
 
 /// The resources that all uploads of a worker share.
 pub struct Uploads {
@@ -37,6 +42,10 @@ pub struct Uploads {
     budget: Arc<Budget>,
     share_bytes: Arc<Semaphore>,
     overflow_bytes: Arc<Semaphore>,
+    /// Has one more reference for each complete part, whose buffers the store's response will free.
+    sending: Arc<()>,
+    /// When an incomplete part was last allowed to use the disk's reserve.
+    reserve_granted_at: Mutex<Option<Instant>>,
     /// Mounts written since the worker started.
     written: Mutex<BTreeSet<MountId>>,
     new_mount: Notify,
@@ -51,6 +60,8 @@ impl Uploads {
             share_bytes: semaphore(budget.total_bytes() / 8 * BUDGET_EIGHTHS),
             overflow_bytes: semaphore(budget.total_bytes() * OVERFLOW_BUDGETS),
             budget,
+            sending: Arc::default(),
+            reserve_granted_at: Mutex::default(),
             written: Mutex::default(),
             new_mount: Notify::new(),
         }
@@ -75,6 +86,32 @@ impl UploadBuffers for Uploads {
     fn spill_file(&self) -> io::Result<File> {
         fs::create_dir_all(&self.dir)?;
         tempfile::tempfile_in(&self.dir)
+    }
+
+    fn spill_dir(&self) -> &Path {
+        &self.dir
+    }
+
+    fn can_spare(&self, file: &File, bytes: u64) -> bool {
+        // Some file systems report no size. Only a failed write shows their limit.
+        let Some(space) = fstatvfs(file).ok().filter(|space| space.f_blocks > 0) else { return true };
+        let reserve_bytes = types::disk_reserve_bytes(space.f_blocks.saturating_mul(space.f_frsize));
+        space.f_bavail.saturating_mul(space.f_frsize) >= reserve_bytes + bytes
+    }
+
+    fn begin_sending(&self) -> Reservation {
+        let sending = Arc::clone(&self.sending);
+        *self.reserve_granted_at.lock() = None;
+        Box::new(sending)
+    }
+
+    fn try_use_reserve(&self) -> bool {
+        let mut granted_at = self.reserve_granted_at.lock();
+        if Arc::strong_count(&self.sending) > 1 || granted_at.is_some_and(|time| time.elapsed() < RESERVE_TURN) {
+            return false;
+        }
+        *granted_at = Some(Instant::now());
+        true
     }
 
     fn overflow_file(&self, bytes: u64) -> Option<SpillFile> {

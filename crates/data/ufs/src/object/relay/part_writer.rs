@@ -114,7 +114,7 @@ impl PartWriter {
     }
 
     /// Appends bytes. Waits while the store is behind. After an error or a cancelled call, drop the writer.
-    pub async fn write(&mut self, mut bytes: Bytes) -> Result<(), UfsError> {
+    pub async fn write(&mut self, bytes: Bytes) -> Result<(), UfsError> {
         self.written_bytes += to_u64(bytes.len());
         if self.written_bytes > self.length {
             return Err(self.length_error());
@@ -140,15 +140,22 @@ impl PartWriter {
                 self.abandon_live(cause.unwrap_or_else(|| self.length_error()))?;
             }
         }
-        let Some(buffer) = &mut self.buffer else { return Ok(()) };
-        buffer.fill_memory(&mut bytes);
-        if !bytes.is_empty()
-            && let Err(error) = buffer.spill(bytes).await
-        {
-            self.buffer = None;
-            if self.live.is_none() {
-                let words = format!("buffering a part on the worker's local disk failed: {error}");
-                return Err(self.target.error(Failure::Full { words }));
+        self.add_to_buffer(bytes).await.map_err(|failure| self.target.error(failure))
+    }
+
+    /// Gives up the buffer if it gets no space, unless there is no live request.
+    async fn add_to_buffer(&mut self, mut bytes: Bytes) -> Result<(), Failure> {
+        while let Some(buffer) = &mut self.buffer {
+            buffer.fill_memory(&mut bytes);
+            let spilled = if bytes.is_empty() { Ok(()) } else { buffer.try_spill(&mut bytes).await };
+            if bytes.is_empty() {
+                break;
+            }
+            if self.live.is_some() {
+                self.buffer = None;
+            } else {
+                spilled?;
+                buffer.wait_for_space().await;
             }
         }
         Ok(())

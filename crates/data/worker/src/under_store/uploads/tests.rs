@@ -38,6 +38,19 @@ fn overflowing_parts_take_allocated_disk_space_within_a_bound_and_no_memory() {
     assert_eq!(overflow().len(), 8);
 }
 
+#[tokio::test(start_paused = true)]
+async fn one_part_at_a_time_uses_the_disks_reserve_and_only_if_none_is_being_sent() {
+    let uploads = Uploads::new(Path::new("unused"), Budget::new(0));
+    assert!(uploads.try_use_reserve());
+    assert!(!uploads.try_use_reserve());
+    tokio::time::advance(RESERVE_TURN).await;
+    assert!(uploads.try_use_reserve(), "the writer of the first part is idle");
+    let sending = uploads.begin_sending();
+    assert!(!uploads.try_use_reserve());
+    drop(sending);
+    assert!(uploads.try_use_reserve());
+}
+
 #[test]
 fn parts_do_not_overflow_into_a_tmpfs() {
     let Ok(work) = tempfile::tempdir_in("/dev/shm") else { return testkit::skip("there is no /dev/shm") };
