@@ -205,6 +205,26 @@ def test_an_instances_key_is_tried_after_its_expiry(user, store, instance):
         check_like_boto3(user, store)
 
 
+def test_a_profile_names_the_metadata_service(user, store, instance):
+    endpoint = user.environment.pop("AWS_EC2_METADATA_SERVICE_ENDPOINT")
+    (user.home / "config").write_text(f"[default]\nec2_metadata_service_endpoint = {endpoint}/\n")
+    # A program that ignores the profile then asks this proxy, and never the default address.
+    with Proxy(None) as corporate, corporate.refuse():
+        user.environment |= {"HTTP_PROXY": corporate.endpoint, "NO_PROXY": "127.0.0.1"}
+        check_like_boto3(user, store)
+
+
+def test_a_containers_token_file_overrides_its_fixed_token(user, store, identity):
+    (user.home / "token").write_text("current")
+    user.environment |= {
+        "AWS_CONTAINER_CREDENTIALS_FULL_URI": f"{identity.endpoint}/pod",
+        "AWS_CONTAINER_AUTHORIZATION_TOKEN": "expired",
+        "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE": str(user.home / "token"),
+    }
+    with identity.respond(where=lambda request: request.headers["authorization"] != "current", status=401):
+        check_like_boto3(user, store)
+
+
 def test_an_unreachable_identity_provider_is_asked_again(user, store, identity):
     (user.home / "jwt").write_text("jwt")
     user.environment |= {"AWS_ROLE_ARN": "role/lake", "AWS_WEB_IDENTITY_TOKEN_FILE": str(user.home / "jwt")}
@@ -252,15 +272,18 @@ def test_another_programs_broken_bundle_is_ignored(user, store):
 
 
 class Tunnel(socketserver.StreamRequestHandler):
-    """An HTTPS proxy that connects every host to `server.target_port`."""
+    """An HTTPS proxy that connects hosts to `server.store`, if their names contain its `reachable`."""
 
     rbufsize = 0
 
     def handle(self):
+        request = self.rfile.readline().decode()
         while self.rfile.readline().strip():
             pass
+        if self.server.store.reachable not in request:
+            return
         self.wfile.write(b"HTTP/1.1 200 OK\r\n\r\n")
-        with socket.create_connection(("127.0.0.1", self.server.target_port)) as target:
+        with socket.create_connection(("127.0.0.1", self.server.store.server_port)) as target:
             threading.Thread(target=self.copy, args=(target, self.connection), daemon=True).start()
             self.copy(self.connection, target)
 
@@ -280,7 +303,8 @@ def amazon(user):
         socketserver.ThreadingTCPServer(("127.0.0.1", 0), Tunnel) as proxy,
     ):
         proxy.daemon_threads = True
-        proxy.target_port = store.server_port
+        proxy.store = store
+        store.reachable = ".amazonaws.com"
         threading.Thread(target=proxy.serve_forever, daemon=True).start()
         for name in ("AWS_ENDPOINT_URL", "AWS_DEFAULT_REGION"):
             del user.environment[name]
@@ -305,6 +329,51 @@ def test_a_mount_records_the_buckets_region_and_keeps_its_state(user, amazon):
         (mount / "new").write_bytes((mount / "link").read_bytes())
         assert not amazon.requests(where=lambda request: request.status == 301)
         user.cli("umount", "mnt")
+
+
+@pytest.fixture
+def private_subnet(user, amazon, instance):
+    """An instance in eu-west-1 that has only its role, and reaches only its own region."""
+    amazon.region = amazon.reachable = "eu-west-1"
+    for name in KEY:
+        del user.environment[name]
+    instance.clear()
+    with instance.respond(key="*/placement/region", body=amazon.region.encode()):
+        yield amazon
+
+
+def test_an_instance_finds_its_bucket_without_a_region(user, private_subnet, instance):
+    assert doctor(user, private_subnet.uri)["store"]["region"]["text"] == "eu-west-1"
+    mount = user.mount(private_subnet.uri)
+    assert "https://s3.eu-west-1.amazonaws.com" in mount.output
+    assert (mount / "file").read_bytes() == b"content"
+    assert {request.headers["x-aws-ec2-metadata-token"] for request in instance.requests(key="*/region")} == {"node"}
+
+
+def test_an_instance_follows_a_bucket_in_another_region(user, private_subnet):
+    store = private_subnet
+    store.region = "us-east-1"
+    store.reachable = ".amazonaws.com"
+    redirect = {"status": 301, "headers": {"x-amz-bucket-region": store.region}}
+    store.respond(where=lambda request: store.region not in request.headers["host"], **redirect)
+    assert (user.mount(store.uri) / "file").read_bytes() == b"content"
+
+
+def test_a_failure_names_a_guessed_region_and_the_flag(user, private_subnet, instance):
+    uri = private_subnet.uri
+    private_subnet.reachable = "nothing"
+    assert "eu-west-1 is only that of this instance, so name the bucket's region with --region" in user.refusal(
+        "mount", uri, "mnt"
+    )
+    instance.clear()
+    assert "--region" not in user.refusal("mount", uri, "mnt", "--region", "us-east-1")
+    assert not instance.requests(key="*/region")
+
+    instance.clear()
+    assert "credential" in user.refusal("mount", uri, "mnt", variables={"AWS_EC2_METADATA_DISABLED": "true"})
+    message = user.refusal("mount", uri, "mnt", variables=KEY)
+    assert "us-east-1 is only a default, so name the bucket's region with --region" in message
+    assert not instance.requests()
 
 
 @pytest.mark.full

@@ -38,15 +38,16 @@ impl StoreTarget {
     pub fn verify(&self) -> BoxFuture<'_, Result<Verified, UfsError>> {
         Box::pin(async move {
             let store = crate::open(&self.uri, &self.properties, &self.secrets)?;
-            let silence = |_| Err(Failure::Unreachable { words: format!("no response within {TIMEOUT:?}") });
-            let checked = timeout(TIMEOUT, check_with_retries(&*store)).await.unwrap_or_else(silence);
-            let is_prefix_empty = checked.map_err(|failure| self.explain(&*store, failure))?;
+            let checked = timeout(TIMEOUT, check_with_retries(&*store)).await.unwrap_or_else(|_| Err(silence(&*store)));
+            let region = store.as_object_store().and_then(crate::ObjectStore::region);
+            // The requests may have gone to the endpoint of another region than the configured one.
+            let used = region.as_ref().and_then(|region| self.in_region(region).ok()).unwrap_or_else(|| self.clone());
+            let is_prefix_empty = checked.map_err(|failure| used.explain(&*store, failure))?;
             let credentials = match store.as_object_store() {
                 Some(bucket) => bucket.credential_source().unwrap_or_default(),
                 None => "the identity of the process".to_owned(),
             };
-            let region = store.as_object_store().and_then(crate::ObjectStore::region);
-            let endpoint = self.endpoint.clone();
+            let endpoint = used.endpoint;
             Ok(Verified { uri: store.uri().to_owned(), endpoint, region, credentials, is_prefix_empty })
         })
     }
@@ -92,6 +93,14 @@ pub async fn sample_files(store: &dyn UnderStore) -> Result<Vec<ObjectInfo>, Ufs
     files.retain(|file| file.length > 0);
     files.sort_by_key(|file| std::cmp::Reverse(file.length));
     Ok(files)
+}
+
+fn silence(store: &dyn UnderStore) -> Failure {
+    let failure = Failure::Unreachable { words: format!("no response within {TIMEOUT:?}") };
+    match store.as_object_store() {
+        Some(bucket) => bucket.explain_region(failure),
+        None => failure,
+    }
 }
 
 fn with_address_remedy(failure: Failure) -> Failure {

@@ -72,8 +72,8 @@ pub async fn with_notice<T>(mut check: impl Future<Output = T> + Unpin) -> T {
         return outcome;
     }
     eprintln!(
-        "Still waiting for a response. Unless the store is just slow, check its endpoint and any firewall, and that \
-         credentials are configured: without them, the cloud's metadata service is tried."
+        "Still waiting for a response. Unless the store is just slow, check its endpoint, its region and any \
+         firewall, and that credentials are configured: without them, the cloud's metadata service is tried."
     );
     check.await
 }

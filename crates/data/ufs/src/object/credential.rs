@@ -110,7 +110,7 @@ fn or_default<'a>(sources: &'a [CredentialSource], key: Option<&Credential>) -> 
 }
 
 pub(super) fn aws(context: Context, sources: &[CredentialSource], key: Option<&Credential>, region: Region) -> Signer {
-    let keys = aws_chain(sources, key, &region.current()).map(|chain| KeyCache::new(context, chain, Timestamp::now));
+    let keys = aws_chain(sources, key, &region).map(|chain| KeyCache::new(context, chain, Timestamp::now));
     Signer::V4 { keys, variant: Variant::S3, region }
 }
 
@@ -126,20 +126,25 @@ fn mount_provider(key: Option<&Credential>) -> Provider<aws::Credential> {
 }
 
 /// Returns `None` for anonymous access.
-fn aws_chain(sources: &[CredentialSource], key: Option<&Credential>, region: &str) -> Option<Chain<aws::Credential>> {
+fn aws_chain(
+    sources: &[CredentialSource],
+    key: Option<&Credential>,
+    region: &Region,
+) -> Option<Chain<aws::Credential>> {
     let environment =
         || Provider::new(ENVIRONMENT, aws::EnvCredentialProvider::new()).configured_by(&["AWS_ACCESS_KEY_ID"]);
     let web_identity = || {
-        Provider::new(WEB_IDENTITY, sts::WebIdentityRole { bucket_region: region.to_owned() })
+        Provider::new(WEB_IDENTITY, sts::WebIdentityRole { bucket_region: region.current() })
             .configured_by(&[sts::TOKEN_FILE_VARIABLE])
     };
-    let profile = || Provider::new(PROFILE, profile::Profile::new(region));
+    let profile = || Provider::new(PROFILE, profile::Profile::new(&region.current()));
     let process = || Provider::new(PROCESS, process::ProfileProcess);
     let container = || {
         Provider::new("container or pod identity", aws::ECSCredentialProvider::new())
             .configured_by(&["AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"])
     };
-    let instance = || Provider::new(INSTANCE_ROLE, instance::InstanceRole).probed();
+    let instance =
+        || Provider::new(INSTANCE_ROLE, instance::InstanceRole { bucket_region: Some(region.clone()) }).probed();
     let mut providers = Vec::new();
     for source in or_default(sources, key) {
         match source {

@@ -24,6 +24,8 @@ pub struct BucketOptions {
     pub(super) credential_sources: Vec<CredentialSource>,
     /// The AWS profile that the mount selects.
     pub(super) profile: Option<String>,
+    /// The mount's properties name no region.
+    pub(super) lacks_region: bool,
     pub(super) proxy: Option<Proxy>,
     /// Headers for encryption with a key that the store manages.
     pub(super) encryption: HeaderMap,

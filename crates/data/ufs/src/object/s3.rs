@@ -4,9 +4,10 @@ use super::credential::{AwsConfig, amazon_endpoint, with_aws_profile};
 use super::fail::Redactor;
 use super::options::BucketOptions;
 use super::provider::Provider;
+use super::sdk_address::is_default_endpoint;
 use super::sign::{Region, SigningTransport};
 use super::{ObjectStore, bad_setting, credential, network};
-use crate::error::UfsError;
+use crate::error::{Failure, UfsError};
 use crate::property::{Properties, Setting};
 use crate::uri::{Scheme, StoreUri};
 use reqsign_core::{Context, OsEnv};
@@ -78,6 +79,8 @@ impl S3Options {
     pub(crate) fn from_properties(properties: &Properties<'_>) -> Result<S3Options, UfsError> {
         let endpoint = properties.text(Setting::Endpoint).map(|text| endpoint_url(properties, text)).transpose()?;
         let region = properties.text(Setting::Region).map(str::to_owned);
+        let mut common = BucketOptions::from_properties(properties, &Provider::S3)?;
+        common.lacks_region = region.is_none();
         Ok(S3Options {
             bucket: properties.uri.bucket.clone(),
             prefix: properties.uri.base.clone(),
@@ -85,7 +88,7 @@ impl S3Options {
             is_path_style: properties.flag(Setting::PathStyle)?.unwrap_or(endpoint.as_deref().is_some_and(is_local)),
             endpoint,
             credential: Credential::from_properties(properties)?,
-            common: BucketOptions::from_properties(properties, &Provider::S3)?,
+            common,
         })
     }
 
@@ -198,15 +201,26 @@ impl ObjectStore {
         let config =
             AwsConfig::read(with_aws_profile(Context::new().with_env(OsEnv), options.common.profile.as_deref()));
         let address = options.address(&config).map_err(|reason| bad_setting(&uri, reason))?;
+        let has_default_region = options.common.lacks_region
+            && options.endpoint.as_deref().is_some_and(|endpoint| is_default_endpoint(&config, endpoint));
         let (key, common) = (options.credential.as_ref(), options.common);
         let bundle = ca_bundle(&config).map_err(|reason| bad_setting(&uri, reason))?;
         let network = network::client_trusting(&address.url, common.proxy.as_ref(), &bundle)
             .map_err(|reason| bad_setting(&uri, reason))?;
         let region = Region::new(&address.region, &address.url);
+        let region = if has_default_region { region.into_default() } else { region };
         let context = with_aws_profile(credential::context(&network), common.profile.as_deref());
         let signer = credential::aws(context, &common.credential_sources, key, region);
         let signed = SigningTransport { network, signer, options: common };
         Ok(address.open(&uri, signed, key))
+    }
+
+    /// Adds a remedy to a failure to reach the store, if the region is a guess.
+    pub(crate) fn explain_region(&self, failure: Failure) -> Failure {
+        match &self.bucket.region {
+            Some(region) => region.explain(failure),
+            None => failure,
+        }
     }
 }
 

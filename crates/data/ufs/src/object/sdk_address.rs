@@ -65,6 +65,11 @@ fn endpoint_at_amazon(config: &AwsConfig, region: &str) -> Result<String, String
     Ok(if service == "s3" && endpoint.ends_with(".amazonaws.com") { AMAZON_ENDPOINT.to_owned() } else { endpoint })
 }
 
+/// Returns whether a mount without a region gets this endpoint from Amazon's defaults, and not by a user's choice.
+pub fn is_default_endpoint(config: &AwsConfig, endpoint: &str) -> bool {
+    endpoint == AMAZON_ENDPOINT || endpoint_at_amazon(config, REGION_DEFAULT).is_ok_and(|default| default == endpoint)
+}
+
 /// Normalises an endpoint that is going to be recorded and printed.
 pub fn checked_url(endpoint: &str) -> Result<String, String> {
     if endpoint.contains(['@', '?']) {

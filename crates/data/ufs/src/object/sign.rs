@@ -54,6 +54,16 @@ pub(super) struct Attempt {
 }
 
 impl Signer {
+    /// Obtains the key before a default region is used, because an instance's role brings a region with it.
+    async fn settle_region(&self) -> Result<(), Failure> {
+        if let Signer::V4 { keys: Some(keys), region, .. } = self
+            && region.is_default()
+        {
+            Box::pin(keys.get()).await.map_err(|cause| region.explain(no_key(cause)))?;
+        }
+        Ok(())
+    }
+
     pub fn first_attempt(&self) -> Attempt {
         Attempt {
             time: self.clock().and_then(|clock| clock.corrected_time()).unwrap_or_else(Timestamp::now),
@@ -171,8 +181,13 @@ pub(super) struct SigningTransport {
 #[async_trait]
 impl Transport for SigningTransport {
     async fn fetch(&self, request: Request<Chunks>) -> Result<Response<Body>, Failure> {
+        self.signer.settle_region().await?;
         let attempt = self.signer.first_attempt();
-        let response = self.send_signed(request.clone(), &attempt).await?;
+        let sent = self.send_signed(request.clone(), &attempt).await;
+        let response = sent.map_err(|failure| match self.signer.s3_region() {
+            Some(region) => region.explain(failure),
+            None => failure,
+        })?;
         if recover::is_refusal(response.status()) {
             return Box::pin(self.recover(&request, attempt, response)).await;
         }

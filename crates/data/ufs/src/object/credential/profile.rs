@@ -58,7 +58,7 @@ impl Profile {
             return match source {
                 "Environment" => aws::EnvCredentialProvider::new().provide_credential_dyn(context).await,
                 "EcsContainer" => aws::ECSCredentialProvider::new().provide_credential_dyn(context).await,
-                "Ec2InstanceMetadata" => InstanceRole.provide_credential_dyn(context).await,
+                "Ec2InstanceMetadata" => InstanceRole::default().provide_credential_dyn(context).await,
                 _ => Err(invalid(name, &format!("has the unknown credential_source {source:?}"))),
             };
         }

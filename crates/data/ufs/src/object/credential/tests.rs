@@ -56,7 +56,9 @@ impl Cloud {
 
     fn aws(self: &Arc<Self>, sources: &[CredentialSource], env: &[(&str, &str)]) -> Arc<KeyCache<aws::Credential>> {
         let cloud = self.clone();
-        KeyCache::new(self.context(env), aws_chain(sources, None, "r").expect("a chain"), move || cloud.now())
+        KeyCache::new(self.context(env), aws_chain(sources, None, &Region::new("r", "")).expect("a chain"), move || {
+            cloud.now()
+        })
     }
 
     fn cos(self: &Arc<Self>, env: &[(&str, &str)]) -> Arc<KeyCache<tencent::Credential>> {
@@ -223,7 +225,11 @@ async fn refusals_replace_a_key_without_flooding_its_provider() {
 async fn an_expired_key_from_a_provider_is_refused() {
     let cloud = Cloud::new();
     let ahead = cloud.now() + LIFETIME * 2;
-    let keys = KeyCache::new(cloud.context(&[POD]), aws_chain(&[], None, "r").expect("a chain"), move || ahead);
+    let keys = KeyCache::new(
+        cloud.context(&[POD]),
+        aws_chain(&[], None, &Region::new("r", "")).expect("a chain"),
+        move || ahead,
+    );
     assert_fails(keys.get().await, true, &["pod identity", "this host's time"]);
 }
 
