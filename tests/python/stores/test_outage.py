@@ -19,3 +19,11 @@ def test_known_files_stay_usable_and_new_names_fail(cluster, fs, bucket, proxy):
                 fs.write_file("/data/d/new", b"new", write_type=write_type)
     fs.write_file("/data/d/new", b"new", write_type=WriteType.CacheThrough)
     assert bucket.contents()["d/new"] == b"new"
+
+
+def test_a_write_to_a_silent_store_blames_the_store_and_not_the_worker(cluster, proxy, tmp_path):
+    (tmp_path / "f").write_bytes(bytes(9 << 20))
+    limits = ["-Dgoosefs.user.streaming.data.timeout=3s", "-Dgoosefs.user.master.polling.timeout=1s"]
+    with proxy.hold("UploadPart"):
+        done = cluster.run("fs", "copyFromLocal", tmp_path / "f", "/data/f", *limits)
+    assert "its under store has been silent for 3 s" in done.stderr

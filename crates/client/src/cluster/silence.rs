@@ -40,14 +40,17 @@ impl Workers {
             let mut remaining = limit;
             while !remaining.is_zero() {
                 sleep(remaining).await;
-                let report = self.store_silence(worker, traffic).await;
-                remaining = report.map_or(Duration::ZERO, |silence| limit.saturating_sub(silence));
+                let Some(report) = self.store_progress(worker, traffic).await else {
+                    return "the worker did not respond";
+                };
+                remaining = limit.saturating_sub(silence_of(&report));
             }
+            "the worker responds, but its under store has been silent"
         };
         tokio::select! {
             biased;
             outcome = work => outcome,
-            () = silence => Err(timed_out(limit)),
+            cause = silence => Err(rpc::transport_error(ErrorKind::Unavailable, format!("{cause} for {} s", limit.as_secs()))),
         }
     }
 
@@ -66,7 +69,7 @@ impl Workers {
             let workers = live.iter().flat_map(|live| &live.members);
             let requests: Vec<_> = workers.map(|worker| self.store_progress(worker, traffic)).collect();
             let reports = join_all(requests).await.into_iter().flatten();
-            let silence = reports.map(|report| report.silent_ms.map_or(Duration::MAX, Duration::from_millis)).min();
+            let silence = reports.map(|report| silence_of(&report)).min();
             remaining = limit.saturating_sub(silence.unwrap_or_default());
         }
     }
@@ -102,6 +105,7 @@ impl Workers {
     }
 }
 
-pub(crate) fn timed_out(limit: Duration) -> Status {
-    rpc::transport_error(ErrorKind::Unavailable, format!("the worker did not respond for {} s", limit.as_secs()))
+/// A store with which no transfer has ever advanced counts as silent without limit.
+fn silence_of(report: &StoreProgressResponse) -> Duration {
+    report.silent_ms.map_or(Duration::MAX, Duration::from_millis)
 }
