@@ -58,6 +58,25 @@ def test_fsync_close_and_rename_do_not_wait_for_a_running_upload(cluster, bucket
     assert not proxy.requests(("CopyObject", "UploadPartCopy"))
 
 
+@pytest.mark.parametrize("successor", [{}, {"tmp": b"next"}], ids=["free name", "reused name"])
+def test_a_rename_during_the_upload_logs_no_warning(cluster, bucket, proxy, writer, successor):
+    with proxy.hold("UploadPart", "tmp") as parts:
+        writer.write_file("tmp", DATA)
+        parts.wait(2)
+        # The worker looks at the key just before it asks for its grant.
+        lookup = proxy.hold("HeadObject", "tmp", times=1)
+    with proxy.hold("UploadPart", "model"):
+        with lookup:
+            lookup.wait()
+            writer.rename("tmp", "model")
+            for name, data in successor.items():
+                writer.write_file(name, data)
+                eventually(bucket.keys, 90, "the upload of the new file")
+        eventually(lambda: proxy.requests("AbortMultipartUpload", "tmp"), 90, "the end of the first attempt")
+    wait_for_exactly(bucket, {"model": DATA} | successor)
+    assert [line for line in cluster.output().splitlines() if "WARN" in line and "persist" in line] == []
+
+
 def test_a_directory_rename_moves_stored_shards_and_does_not_wait_for_the_others(
     cluster, bucket, proxy, writer, start_mount, start_process
 ):

@@ -131,6 +131,15 @@ impl WorkerService {
         self.handle.shared.read_any(|read| meta::is_draft(read, container))
     }
 
+    /// Returns whether the file has been removed, has left the key of this attempt, or has got another attempt.
+    fn is_superseded(&self, container: ContainerId, attempt: Attempt) -> Result<bool, Error> {
+        let Some(record) = self.persist_record(container)?.filter(|record| record.attempt == attempt) else {
+            return Ok(true);
+        };
+        let status = self.handle.shared.read_any(|read| meta::by_container(read, container))?;
+        Ok(status.is_none_or(|status| record.key != status.spot.key))
+    }
+
     fn persist_record(&self, container: ContainerId) -> Result<Option<meta::Persist>, Error> {
         self.handle.shared.read_any(|read| meta::persist(read, container))
     }
@@ -416,22 +425,29 @@ impl WorkerMaster for WorkerService {
         if let Some(record) = self.persist_record(op.container)? {
             self.record_upload(op.container, record.mount, &record.key);
         }
-        self.submit(Op::GrantPersist(op)).await?;
-        Ok(Response::new(GrantPersistResponse {}))
+        match self.submit(Op::GrantPersist(op)).await {
+            Ok(_) => Ok(Response::new(GrantPersistResponse {})),
+            // As a transient error, this would make the worker look for another leader.
+            Err(Error::Rejected(meta::Reject::Stale(why))) => Err(Error::Refused(why).into()),
+            Err(error) => Err(error.into()),
+        }
     }
 
     async fn end_persist(&self, request: Request<EndPersistRequest>) -> RpcResult<EndPersistResponse> {
         self.require_session(&request)?;
         let request = request.into_inner();
         let (container, attempt) = (ContainerId(request.container), Attempt(request.attempt));
+        let is_moot_failure = !request.error.is_empty() && self.is_superseded(container, attempt)?;
         let op = if request.error.is_empty() {
             let fingerprint = convert::fingerprint::from_wire(&request.fingerprint).map_err(Error::from)?;
             Op::FinishPersist(FinishPersist { container, attempt, fingerprint, length: request.length })
         } else {
-            tracing::warn!(%container, %attempt, error = %request.error, "persist failed");
+            if !is_moot_failure {
+                tracing::warn!(%container, %attempt, error = %request.error, "persist failed");
+            }
             let retry_after_ms = if request.conflict {
                 FailPersist::PARK
-            } else if request.store_is_well {
+            } else if request.store_is_well || is_moot_failure {
                 RETRY_MS
             } else {
                 self.handle.shared.persist_backoff.lock().record_failure(container, attempt)
@@ -449,7 +465,7 @@ impl WorkerMaster for WorkerService {
         if (is_success || request.conflict) && !stale && record.is_some_and(|record| !record.uncertain) {
             self.handle.shared.uploads.lock().finish(container);
         }
-        Ok(Response::new(EndPersistResponse { stale }))
+        Ok(Response::new(EndPersistResponse { stale: stale || is_moot_failure }))
     }
 
     async fn report_changed(&self, request: Request<ReportChangedRequest>) -> RpcResult<ReportChangedResponse> {

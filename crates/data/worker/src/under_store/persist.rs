@@ -122,9 +122,15 @@ impl Persister {
             }
             Ok(None) => return,
             Err(error) => {
-                self.metrics.persist_failures.inc();
-                tracing::warn!(%container, %attempt, error = %error.sentence(), "cannot persist a file");
-                report_with_retries(|| self.link.end_persist(container, attempt, Err(&error))).await
+                let reported = report_with_retries(|| self.link.end_persist(container, attempt, Err(&error))).await;
+                // Only the master knows whether the file has been renamed or removed, which is no failure.
+                if matches!(reported, Ok(false)) {
+                    tracing::debug!(%container, %attempt, error = %error.sentence(), "an upload has become obsolete");
+                } else {
+                    self.metrics.persist_failures.inc();
+                    tracing::warn!(%container, %attempt, error = %error.sentence(), "cannot persist a file");
+                }
+                reported
             }
         };
         if let Err(error) = reported {
