@@ -1,7 +1,12 @@
 """Oversized files and values are refused with their limit."""
 
+import contextlib
+
 import pytest
 
+from fuse.account import Account
+
+BLOCK_SIZE = "goosefs.user.block.size.bytes.default"
 TLS_FILES = [f"-Dgoosefs.proxy.tls.{name}.file=/dev/zero" for name in ["certificate", "key"]]
 
 
@@ -40,3 +45,15 @@ def test_the_site_file_is_limited_to_one_mebibyte(run, tmp_path):
     for file in [str(site), "/dev/zero"]:
         done = run("getConf", environment={"GOOSEFS_CONFIG_FILE": file})
         assert done.returncode != 0 and file in done.stderr and "limit of 1 MiB" in done.stderr
+
+
+def test_a_copy_with_too_many_blocks_is_refused_before_it_writes(run, tmp_path):
+    (tmp_path / "f").write_bytes(bytes(1 << 24))
+    done = run("fs", "copyFromLocal", tmp_path / "f", "/f", f"-D{BLOCK_SIZE}=1")
+    assert done.returncode == 1 and f"16777216 blocks, which is too many; raise {BLOCK_SIZE}" in done.stderr
+
+
+def test_a_mount_refuses_a_block_size_of_zero(bucket, proxy, tmp_path):
+    with contextlib.closing(Account(tmp_path / "home", proxy.endpoint)) as user:
+        message = user.refusal("mount", f"s3://{bucket.name}", "mnt", f"-D{BLOCK_SIZE}=0")
+    assert BLOCK_SIZE in message and "at least 1 byte" in message

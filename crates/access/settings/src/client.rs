@@ -60,7 +60,7 @@ pub fn client(settings: &Settings) -> Result<ClientConfig, Error> {
         write_chunk_bytes: chunk_bytes(settings, WRITE_CHUNK)?,
         read_chunk_bytes: chunk_bytes(settings, READ_CHUNK)?,
         prefetch_window: small(settings, "goosefs.user.streaming.reader.max.prefetch.window"),
-        block_bytes: settings.bytes("goosefs.user.block.size.bytes.default"),
+        block_bytes: positive_bytes(settings, "goosefs.user.block.size.bytes.default")?,
         write_type: write_type
             .map(|name| WriteType::from_name(&name).expect("the settings table allows only known write types")),
         checksum,
@@ -91,9 +91,14 @@ pub fn small(settings: &Settings, key: &str) -> u32 {
 }
 
 fn chunk_bytes(settings: &Settings, key: &str) -> Result<usize, Error> {
-    match settings.bytes(key).min(CHUNK_BYTES_MAX) {
+    let bytes = positive_bytes(settings, key)?.min(CHUNK_BYTES_MAX);
+    Ok(usize::try_from(bytes).expect("the size is at most CHUNK_BYTES_MAX"))
+}
+
+fn positive_bytes(settings: &Settings, key: &str) -> Result<u64, Error> {
+    match settings.bytes(key) {
         0 => Err(settings.unusable(key, "it must be at least 1 byte")),
-        bytes => Ok(usize::try_from(bytes).expect("the size is at most CHUNK_BYTES_MAX")),
+        bytes => Ok(bytes),
     }
 }
 

@@ -410,6 +410,9 @@ impl Copier<'_> {
     }
 
     async fn copy(&self, file: &PlannedFile, to: &Location) -> anyhow::Result<CopyOutcome> {
+        if matches!(to, Location::Goose(_)) {
+            self.check_block_count(file)?;
+        }
         match (&file.from, to) {
             (Location::Local(from), Location::Goose(to)) => return self.upload(from, &to.path, file.mode).await,
             (Location::Goose(from), Location::Local(to)) => self.download(&from.path, to, file.mode).await?,
@@ -419,6 +422,20 @@ impl Copier<'_> {
             (Location::Local(_), Location::Local(_)) => bail!("both {} and {to} are local", file.from),
         }
         Ok(CopyOutcome::Copied)
+    }
+
+    /// Refuses a file that would fail only after millions of blocks have been written.
+    fn check_block_count(&self, file: &PlannedFile) -> anyhow::Result<()> {
+        let block_bytes = self.fs.config().block_bytes;
+        let last_index = file.bytes.saturating_sub(1) / block_bytes.max(1);
+        if types::ContainerId::MAX.block(last_index).is_none() {
+            bail!(
+                "cannot copy {}: it would have {} blocks, which is too many; raise goosefs.user.block.size.bytes.default",
+                file.from,
+                last_index + 1
+            );
+        }
+        Ok(())
     }
 
     async fn upload(&self, from: &Path, to: &GfsPath, mode: u16) -> anyhow::Result<CopyOutcome> {
