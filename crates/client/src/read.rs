@@ -143,6 +143,7 @@ impl Generation {
         let expects_miss = self.expects_miss.swap(false, Ordering::Relaxed);
         ReadSpec {
             block: part.block,
+            issuer: self.status.issuer,
             offset: part.offset,
             length: part.length,
             chunk_bytes: config.read_chunk_bytes,

@@ -6,6 +6,7 @@ use proto::grpc::WorkerStatus as WireState;
 use proto::grpc::block::WorkerInfo;
 use proto::grpc::file::FileInfo;
 use std::collections::BTreeMap;
+use types::history::Issuer;
 use types::{Acl, BlockId, FileId, GfsPath, Mode, PersistenceState, UnixMs, WorkerId, WriteType};
 
 /// The protocol's number for CRC32C, which is the default checksum.
@@ -16,6 +17,8 @@ const CRC32C: u8 = 2;
 pub struct FileStatus {
     /// The file id.
     pub file: FileId,
+    /// Tells this file from one that gets the same id after the masters' state was put back from a copy.
+    pub issuer: Option<Issuer>,
     /// The absolute path.
     pub path: GfsPath,
     /// The current or future location in the under store. Empty if there is no under store.
@@ -137,6 +140,7 @@ impl FileStatus {
         };
         Ok(FileStatus {
             file: convert::id::file(info.file_id.unwrap_or(0)).map_err(invalid_field)?,
+            issuer: info.issuer.and_then(Issuer::from_wire),
             path: GfsPath::parse(&path).map_err(|error| invalid(error.to_string()))?,
             ufs_path: info.ufs_path.unwrap_or_default(),
             length: unsigned(info.length, "length")?,

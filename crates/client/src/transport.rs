@@ -33,6 +33,7 @@ pub use short_circuit::local_copy::{LocalCopy, VerifiedCopy};
 pub(crate) use short_circuit::{FdLease, PendingLease};
 use std::sync::Arc;
 use tonic::Status;
+use types::history::Issuer;
 use types::{BlockId, ContainerId, Mode};
 
 /// Maximum size of a message from a worker. It leaves space for the largest allowed read chunk and its framing.
@@ -46,6 +47,7 @@ fn stub(service: Service) -> BlockWorkerClient<Service> {
 #[derive(Clone, Debug)]
 pub(crate) struct ReadSpec {
     pub block: BlockId,
+    pub issuer: Option<Issuer>,
     /// The offset within the block.
     pub offset: u64,
     pub length: u64,
@@ -105,7 +107,7 @@ impl ReadStream {
         }
     }
 
-    /// Requests a lease on `block` in advance, if this is a short-circuit read. While the result is held, opening
+    /// Requests a lease on the file's `block` in advance, if this is a short-circuit read. While the result is held, opening
     /// `block` does not wait for the worker.
     pub(crate) fn request_lease(&self, block: BlockId) -> Option<PendingLease> {
         match &self.protocol {

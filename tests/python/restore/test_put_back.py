@@ -1,11 +1,15 @@
 """Masters whose directories were put back from a copy get no block of the lost history, and lose no other."""
 
+import errno
 import json
+import os
 import shutil
+import types
 
 import pytest
 
 from conftest import eventually, free_ports
+from fuse.mount import Mount, why_unavailable
 from restore.conftest import BLOCK_BYTES, WORKERS, Site
 from restore.test_quarantine import content, export, file_ids
 
@@ -22,16 +26,21 @@ class SmallSite(Site):
         self.form()
         return self
 
-    def copy_master(self):
+    def stop_worker(self, name):
+        process = self.processes.pop(name)
+        process.terminate()
+        process.wait(60)
+
+    def copy_master(self, name="copy"):
         self.stop_master(0)
-        shutil.copytree(self.directory / "master0", self.directory / "copy")
+        shutil.copytree(self.directory / "master0", self.directory / name)
         self.start_master(0)
         self.leader()
 
-    def put_master_back(self):
+    def put_master_back(self, name="copy"):
         self.kill(0)
         shutil.rmtree(self.directory / "master0")
-        shutil.copytree(self.directory / "copy", self.directory / "master0")
+        shutil.copytree(self.directory / name, self.directory / "master0")
         self.start_master(0)
         self.leader()
 
@@ -81,6 +90,87 @@ def test_a_worker_that_joined_after_the_copy_keeps_only_the_older_file(small_sit
     # The worker obeys these masters, although it has seen a higher term.
     site.run("fs", "rm", "/older", "/bob")
     eventually(lambda: not list((site.directory / "worker").rglob("*.data")), what="the blocks to be freed")
+
+
+@pytest.mark.parametrize("damage", [os.unlink, lambda path: os.truncate(path, 0)], ids=["deleted", "emptied"])
+def test_a_worker_that_has_lost_its_list_serves_no_other_file(small_site, damage):
+    site = small_site
+    site.restart_worker("worker")
+    site.copy_master()
+    (site.directory / "ufs/alice").write_bytes(content(1, LENGTH))
+    (site.directory / "ufs/bob").write_bytes(content(2, LENGTH))
+    lost_id = file_id(site, "/alice")
+    site.run("fs", "load", "/alice")
+    site.stop_worker("worker")
+    [leaderships] = (site.directory / "worker").rglob("*.tmp")
+    damage(leaderships)
+    site.put_master_back()
+
+    assert file_id(site, "/bob") == lost_id
+    site.restart_worker("worker")
+    assert site.read("/bob") == content(2, LENGTH)
+
+
+@pytest.mark.parametrize("restarts_worker", [False, True], ids=["running", "restarted"])
+def test_only_copies_return_to_their_files_with_the_right_disk(small_site, restarts_worker):
+    site = small_site
+    site.restart_worker("worker")
+    site.copy_master("wrong")
+    site.write("/cached", content(1, LENGTH))
+    source = site.directory / "source"
+    source.write_bytes(content(2, LENGTH))
+    waiting = {
+        "goosefs.user.file.writetype.default": "ASYNC_THROUGH",
+        "goosefs.user.file.persistence.initial.wait.time": -1,
+    }
+    site.run("fs", "copyFromLocal", source, "/pending", settings=waiting)
+    site.copy_master("right")
+    site.put_master_back("wrong")
+    eventually(lambda: len(file_ids(site.quarantined())) == 2, what="the blocks to be quarantined")
+    assert not (site.directory / "ufs/pending").exists()
+
+    if restarts_worker:
+        site.kill_worker("worker")
+    site.put_master_back("right")
+    if restarts_worker:
+        site.restart_worker("worker")
+    assert site.quarantined() == []
+    assert site.read("/cached") == content(1, LENGTH)
+    site.run("fs", "persist", "/pending")
+    assert (site.directory / "ufs/pending").read_bytes() == content(2, LENGTH)
+    site.restart_worker("worker")
+    assert site.read("/cached") == content(1, LENGTH)
+    assert site.quarantined() == []
+
+
+@pytest.mark.parametrize("short_circuit", ["true", "false"])
+def test_a_mount_that_keeps_running_reads_no_other_file_by_an_old_id(small_site, short_circuit):
+    if reason := why_unavailable():
+        pytest.skip(reason)
+    site = small_site
+    site.restart_worker("worker")
+    files = {"alice": content(1, 8 * BLOCK_BYTES), "bob": content(2, 8 * BLOCK_BYTES)}
+    site.copy_master()
+    for name, data in files.items():
+        (site.directory / "ufs" / name).write_bytes(data)
+        # With equal times and lengths, only the issuer tells the two files apart.
+        os.utime(site.directory / "ufs" / name, (1e9, 1e9))
+    lost_id = file_id(site, "/alice")
+    site.run("fs", "load", "/alice")
+
+    cluster = types.SimpleNamespace(binary=site.binary, address=site.addresses("rpc"))
+    options = f"goosefs.user.short.circuit.enabled={short_circuit}"
+    with Mount(cluster, "/", options) as mount, open(mount / "alice", "rb", buffering=0) as alice:
+        assert alice.read(100) == files["alice"][:100]
+        site.put_master_back()
+        assert file_id(site, "/bob") == lost_id
+        site.run("fs", "load", "/bob")
+
+        with pytest.raises(OSError) as refusal:
+            os.pread(alice.fileno(), 100, 7 * BLOCK_BYTES)
+        assert refusal.value.errno == errno.ESTALE
+        for name in ["bob", "alice"]:
+            assert (mount / name).read_bytes() == files[name], name
 
 
 def test_only_copies_can_be_exported_after_their_id_was_used_again(small_site, tmp_path):

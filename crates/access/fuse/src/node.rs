@@ -15,13 +15,17 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::RwLock;
+use types::history::Issuer;
 use types::{FileId, GfsPath, InodeId, UnixMs};
 
 pub(crate) struct Node {
     pub id: INodeNo,
     pub inode: InodeId,
     /// Distinguishes the inode from another one with the same number in a newly formatted cluster.
-    pub created: UnixMs,
+    created: UnixMs,
+    /// The node's first generation. Masters whose state was put back give its id and inode number to another file.
+    first_file: FileId,
+    first_issuer: Option<Issuer>,
     pub state: Mutex<State>,
     /// Held for reading by reads, and for writing by anything that changes the file or its name.
     pub content: RwLock<Content>,
@@ -127,6 +131,8 @@ impl Dirty {
 
 impl Node {
     pub fn new(id: INodeNo, parent: INodeNo, entry: Arc<Entry>, fetched: Instant) -> Arc<Node> {
+        let first_file = entry.status.file;
+        let first_issuer = entry.status.issuer;
         let (inode, created, link) = (entry.inode, entry.status.created, Link::Current);
         let announced_length = entry.status.length;
         let state = State {
@@ -161,6 +167,8 @@ impl Node {
             id,
             inode,
             created,
+            first_file,
+            first_issuer,
             state: Mutex::new(state),
             content: RwLock::default(),
             opening: tokio::sync::Mutex::default(),
@@ -201,7 +209,9 @@ impl Node {
     }
 
     pub fn is_inode_of(&self, entry: &Entry) -> bool {
-        entry.inode == self.inode && entry.status.created == self.created
+        let status = &entry.status;
+        let has_reused_id = status.file == self.first_file && Issuer::differs(status.issuer, self.first_issuer);
+        entry.inode == self.inode && status.created == self.created && !has_reused_id
     }
 
     /// Continues with any generation of the inode, unless the node is in use. Returns whether it could.

@@ -16,7 +16,7 @@ structs! {
         file: FileId, path: GfsPath, ufs_path: String, length: u64, block_bytes: u64, created: UnixMs, modified: UnixMs,
         completed: bool, folder: bool, cacheable: bool, persistence: PersistenceState, mount_point: bool, mount_id: i64,
         owner: String, group: String, mode: Mode, blocks: Vec<BlockStatus>, cached_percent: u8, fingerprint: String,
-        xattr: BTreeMap<String, Vec<u8>>, symlink: Option<String>,
+        xattr: BTreeMap<String, Vec<u8>>, symlink: Option<String>, issuer: Option<types::history::Issuer>,
     }
     BlockStatus: Clone, PartialEq, Debug { block: BlockId, offset: u64, length: u64, locations: Vec<Location> }
     Location: Clone, Eq, Debug { worker: WorkerId, host: String, port: u16 }

@@ -6,6 +6,7 @@ use prost::Message;
 use proto::admin as wire;
 use proto::grpc::file::{FileBlockInfo, FileInfo};
 use proto::grpc::{BlockInfo, BlockLocation, WorkerNetAddress};
+use types::history::Issuer;
 use types::{PersistenceState, UnixMs};
 
 const VERSION: u8 = 1;
@@ -77,6 +78,7 @@ fn file_info(status: &FileStatus, accessed: UnixMs) -> FileInfo {
         && status.blocks.len() > LOCATED_BLOCKS_MAX;
     FileInfo {
         file_id: Some(status.file.to_wire()),
+        issuer: Some(Issuer::to_wire(status.issuer)),
         path: Some(status.path.to_string()),
         ufs_path: Some(status.ufs_path.clone()),
         length: Some(status.length.cast_signed()),
@@ -148,11 +150,12 @@ mod tests {
             (state, mode, cached_percent) in (0..4_usize, any::<u16>(), 0..=100_u8),
             xattr in btree_map(".{1,4}", vec(any::<u8>(), 0..4), 0..3),
             symlink in option::of(".{1,6}"),
-            locations in vec(location(), 0..3),
+            (issuer, locations) in (any::<u32>(), vec(location(), 0..3)),
         ) -> FileStatus {
             use PersistenceState::{Lost, NotPersisted, Persisted, ToBePersisted};
             let mut status = FileStatus {
                 file: ContainerId(container).file(),
+                issuer: Issuer::from_wire(issuer),
                 path: GfsPath::parse(&path).expect("a valid path"),
                 created: UnixMs(created),
                 modified: UnixMs(modified),

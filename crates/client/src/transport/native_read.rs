@@ -1,6 +1,6 @@
 //! Native-protocol reads, single or batched. They use short-circuit reads if the worker is on this host.
 
-use super::short_circuit::{FdLease, PendingLease, ShortCircuitRead};
+use super::short_circuit::{FdLease, LeaseKey, PendingLease, ShortCircuitRead};
 use super::{PooledConnection, ReadSpec};
 use crate::cluster::link::kind_of;
 use crate::units::{length_of, to_usize};
@@ -11,6 +11,7 @@ use rpc::BlockConnection;
 use std::io;
 use std::sync::Arc;
 use tonic::Status;
+use types::history::Issuer;
 use types::{BlockId, ErrorKind};
 
 /// Maximum length of a part of a batched read.
@@ -47,7 +48,8 @@ impl NativeRead {
     }
 
     pub(super) fn request_lease(&self, block: BlockId) -> Option<PendingLease> {
-        self.short_circuit.as_ref().and_then(|_| self.pooled.leases()?.request(&[block]).pop())
+        let key = LeaseKey { block, issuer: self.spec.issuer };
+        self.short_circuit.as_ref().and_then(|_| self.pooled.leases()?.request(&[key]).pop())
     }
 
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, Status> {
@@ -212,6 +214,7 @@ async fn collect_response(connection: &mut BlockConnection, expected_bytes: usiz
 fn request(spec: &ReadSpec, zone: String) -> ReadBlock {
     ReadBlock {
         block: spec.block.to_wire().cast_unsigned(),
+        issuer: Issuer::to_wire(spec.issuer),
         offset: spec.offset,
         length: spec.length,
         positioned: spec.prefetch_window.is_none(),

@@ -20,6 +20,7 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 use types::BlockId;
+use types::history::Issuer;
 
 /// How long a refusal or a bitmap is used. The worker may have cached more of the block by then.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
@@ -48,13 +49,20 @@ pub(super) struct FdLeases {
     table: Arc<Mutex<LeaseTable>>,
 }
 
+/// A block of one history. After the masters' state was put back, open readers of two files can have the same block id.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct LeaseKey {
+    pub block: BlockId,
+    pub issuer: Option<Issuer>,
+}
+
 #[derive(Default)]
 struct LeaseTable {
-    entries: HashMap<BlockId, LeaseEntry>,
+    entries: HashMap<LeaseKey, LeaseEntry>,
     /// The leases of partly cached blocks. A reader may still hold one whose entry has been replaced.
     partial: Vec<Weak<FdLease>>,
     /// The blocks that readers wait for and that have not been requested yet.
-    queued: Vec<BlockId>,
+    queued: Vec<LeaseKey>,
     /// Whether [`send_requests`] is running.
     has_request_task: bool,
     /// Whether [`expire_leases`] is running.
@@ -89,7 +97,7 @@ struct LeaseConnection {
 /// A lease on the descriptor and checksums of one block file.
 pub(crate) struct FdLease {
     connection: Arc<LeaseConnection>,
-    block: BlockId,
+    key: LeaseKey,
     acquired: Instant,
     is_whole: bool,
     has_lingered: AtomicBool,
@@ -106,10 +114,10 @@ pub(crate) struct FdLease {
 }
 
 impl FdLease {
-    fn new(connection: Arc<LeaseConnection>, block: BlockId, acquired: Instant, leased: LeasedFile) -> Arc<FdLease> {
+    fn new(connection: Arc<LeaseConnection>, key: LeaseKey, acquired: Instant, leased: LeasedFile) -> Arc<FdLease> {
         Arc::new(FdLease {
             connection,
-            block,
+            key,
             acquired,
             is_whole: leased.is_whole(),
             has_lingered: AtomicBool::new(false),
@@ -122,7 +130,7 @@ impl FdLease {
     }
 
     pub(crate) fn block(&self) -> BlockId {
-        self.block
+        self.key.block
     }
 
     pub(crate) fn is_whole(&self) -> bool {
@@ -131,7 +139,7 @@ impl FdLease {
 
     /// Returns whether this lease still covers all of `block`, and all of its reads so far came from memory.
     pub(crate) fn reads_from_memory(&self, block: BlockId) -> bool {
-        self.block == block && self.is_whole && !self.has_needed_disk.load(Relaxed) && self.leased.lock().is_some()
+        self.block() == block && self.is_whole && !self.has_needed_disk.load(Relaxed) && self.leased.lock().is_some()
     }
 
     /// Keeps the lease for a moment, so that the next readers of the block need no request. Only the first call has an
@@ -197,15 +205,16 @@ impl FdLease {
 
 impl LeaseConnection {
     /// Sends the queued reports and requests leases on `blocks`. Returns `None` if the request fails or times out.
-    async fn request(&self, blocks: &[BlockId]) -> Option<Vec<Option<LeasedFile>>> {
+    async fn request(&self, blocks: &[LeaseKey]) -> Option<Vec<Option<LeasedFile>>> {
         let call = async {
             let mut client = self.client.lock().await;
             if !client.is_idle() {
                 return None;
             }
             self.send_reports(&mut client);
-            let blocks = blocks.iter().map(|block| block.to_wire().cast_unsigned()).collect();
-            let leased = client.acquire_partial(blocks).await;
+            let ids = blocks.iter().map(|key| key.block.to_wire().cast_unsigned()).collect();
+            let issuers = blocks.iter().map(|key| Issuer::to_wire(key.issuer)).collect();
+            let leased = client.acquire_partial(ids, issuers).await;
             self.send_reports(&mut client);
             leased
                 .inspect_err(|status| tracing::debug!(why = status.message(), "short-circuit lease request failed"))
@@ -287,7 +296,7 @@ impl FdLeases {
     ///
     /// Cost: nothing for a block that is already leased, and otherwise one request per [`MAX_LEASES_PER_REQUEST`]
     /// blocks, which concurrent callers share.
-    pub(super) fn request(&self, blocks: &[BlockId]) -> Vec<PendingLease> {
+    pub(super) fn request(&self, blocks: &[LeaseKey]) -> Vec<PendingLease> {
         let mut table = self.table.lock();
         let pending = blocks.iter().map(|block| table.look_up(*block)).collect();
         if !table.queued.is_empty() && !std::mem::replace(&mut table.has_request_task, true) {
@@ -298,7 +307,7 @@ impl FdLeases {
 
     /// Returns a lease for each of `reads` that one covers completely. The others must go to the worker.
     pub(super) async fn acquire(&self, reads: &[&ReadSpec]) -> Vec<Option<Arc<FdLease>>> {
-        let blocks: Vec<BlockId> = reads.iter().map(|read| read.block).collect();
+        let blocks: Vec<_> = reads.iter().map(|read| LeaseKey { block: read.block, issuer: read.issuer }).collect();
         let mut leases = Vec::with_capacity(reads.len());
         for (pending, read) in self.request(&blocks).into_iter().zip(reads) {
             let mut lease = match pending {
@@ -331,7 +340,7 @@ impl FdLeases {
 }
 
 impl LeaseTable {
-    fn look_up(&mut self, block: BlockId) -> PendingLease {
+    fn look_up(&mut self, block: LeaseKey) -> PendingLease {
         match self.entries.get(&block) {
             Some(LeaseEntry::Leased(lease)) => {
                 if let Some(lease) =
@@ -355,10 +364,10 @@ impl LeaseTable {
 
     /// Replaces the entry of `lease` with a refusal. Returns false if it has been replaced already.
     fn refuse(&mut self, lease: &Arc<FdLease>) -> bool {
-        let entry = self.entries.get(&lease.block);
+        let entry = self.entries.get(&lease.key);
         let is_current = matches!(entry, Some(LeaseEntry::Leased(current)) if current.as_ptr() == Arc::as_ptr(lease));
         if is_current {
-            self.entries.insert(lease.block, LeaseEntry::Refused(Instant::now()));
+            self.entries.insert(lease.key, LeaseEntry::Refused(Instant::now()));
         }
         is_current
     }
@@ -367,7 +376,7 @@ impl LeaseTable {
     fn record_response(
         &mut self,
         connection: &Arc<LeaseConnection>,
-        blocks: &[BlockId],
+        blocks: &[LeaseKey],
         response: Option<Vec<Option<LeasedFile>>>,
     ) {
         if self.entries.len() >= ENTRIES_MAX {
@@ -438,7 +447,7 @@ async fn expire_leases(table: Weak<Mutex<LeaseTable>>) {
 /// Requests the queued blocks in batches, until the queue is empty.
 async fn send_requests(connection: Arc<LeaseConnection>, table: Arc<Mutex<LeaseTable>>) {
     loop {
-        let blocks: Vec<BlockId> = {
+        let blocks: Vec<LeaseKey> = {
             let mut table = table.lock();
             let count = table.queued.len().min(MAX_LEASES_PER_REQUEST);
             table.has_request_task = count > 0;

@@ -6,6 +6,7 @@
 use crate::ContainerId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::num::NonZeroU32;
 use std::ops::Range;
 
 /// The time from one master's election to the next one's.
@@ -19,6 +20,46 @@ pub struct Leadership {
 impl Leadership {
     /// The time before a cluster began to record its leaderships. Every history starts with it.
     pub const INITIAL: Leadership = Leadership { id: 0, first: ContainerId(0) };
+}
+
+/// Identifies the leadership that issued a container. The two together name one generation in all histories.
+///
+/// It is a digest of 31 bits, because that fits into the spare bits of a released sidecar.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct Issuer(NonZeroU32);
+
+impl Issuer {
+    const MAX: u32 = u32::MAX >> 1;
+
+    fn new(leadership: &Leadership) -> Issuer {
+        let digest = u32::try_from(leadership.id % u64::from(Issuer::MAX)).expect("a remainder is below its divisor");
+        Issuer(NonZeroU32::MIN.saturating_add(digest))
+    }
+
+    /// Returns the issuer of `container` in a history, or `None` if the list begins after that container.
+    pub fn of(container: ContainerId, history: &[Leadership]) -> Option<Issuer> {
+        let begun = history.partition_point(|leadership| leadership.first <= container);
+        history[..begun].last().map(Issuer::new)
+    }
+
+    /// Returns `None` for 0, which stands for an unknown issuer.
+    pub fn from_wire(number: u32) -> Option<Issuer> {
+        NonZeroU32::new(number & Issuer::MAX).map(Issuer)
+    }
+
+    pub fn to_wire(issuer: Option<Issuer>) -> u32 {
+        issuer.map_or(0, |issuer| issuer.0.get())
+    }
+
+    /// Returns whether equal ids with these issuers are known to name different files.
+    pub fn differs(one: Option<Issuer>, other: Option<Issuer>) -> bool {
+        one.zip(other).is_some_and(|(one, other)| one != other)
+    }
+
+    fn set_aside_offset(issuer: Option<Issuer>, attempt: u64) -> u64 {
+        let seed = u64::from(Issuer::to_wire(issuer)) | (attempt << u32::BITS);
+        seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> (u64::BITS - SET_ASIDE_COUNT.ilog2())
+    }
 }
 
 /// The number of leaderships that a storage directory remembers.
@@ -52,15 +93,26 @@ pub fn distrusted_from(directory: &[Leadership], leader: &[Leadership], next: Co
     Some(ContainerId(0))
 }
 
-/// Returns the container in [`SET_ASIDE`] that stands for `container` of the history in `directory`.
+/// Returns the container in [`SET_ASIDE`] that stands for `container` of another history.
 ///
-/// It depends only on the leadership that issued the id, so all workers choose the same one for a file's blocks. A
-/// worker that has this container already asks again with a higher `attempt`.
-pub fn set_aside_container(directory: &[Leadership], container: ContainerId, attempt: u64) -> ContainerId {
-    let issuer = directory.iter().rev().find(|leadership| leadership.first <= container);
-    let seed = issuer.unwrap_or(&Leadership::INITIAL).id.wrapping_add(attempt);
-    let offset = seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> (u64::BITS - SET_ASIDE_COUNT.ilog2());
-    ContainerId(SET_ASIDE.start.0 + (container.0 + offset) % SET_ASIDE_COUNT)
+/// It depends only on the issuer, so all workers choose the same one for a file's blocks. A worker that has this
+/// container already asks again with a higher `attempt`.
+pub fn set_aside_container(container: ContainerId, issuer: Option<Issuer>, attempt: u64) -> ContainerId {
+    ContainerId(SET_ASIDE.start.0 + (container.0 + Issuer::set_aside_offset(issuer, attempt)) % SET_ASIDE_COUNT)
+}
+
+/// Reverses the first attempt of [`set_aside_container`]. Returns `None` unless `issuer` has issued that container in
+/// `history`, whose next container is `next`.
+pub fn original_container(
+    aside: ContainerId,
+    issuer: Issuer,
+    history: &[Leadership],
+    next: ContainerId,
+) -> Option<ContainerId> {
+    let first = history.iter().find(|leadership| Issuer::new(leadership) == issuer)?.first;
+    let distance = aside.0.wrapping_sub(set_aside_container(first, Some(issuer), 0).0) % SET_ASIDE_COUNT;
+    let original = ContainerId(first.0 + distance);
+    (original < next && Issuer::of(original, history) == Some(issuer)).then_some(original)
 }
 
 #[cfg(test)]
@@ -101,11 +153,31 @@ mod tests {
 
     #[test]
     fn workers_agree_on_the_container_of_a_file_that_is_set_aside() {
-        let aside = |directory, attempt| set_aside_container(&list(directory), ContainerId(15), attempt);
+        let container = ContainerId(15);
+        let aside = |history, attempt| set_aside_container(container, Issuer::of(container, &list(history)), attempt);
         assert_eq!(aside("0@0 1@10", 0), aside("1@10 2@20", 0));
         assert_ne!(aside("0@0 1@10", 0), aside("0@0 2@10", 0));
         assert_ne!(aside("", 0), aside("", 1));
         assert!(SET_ASIDE.contains(&aside("", 0)) && SET_ASIDE.contains(&aside("1@10", u64::MAX)));
+    }
+
+    #[test]
+    fn a_container_returns_only_to_a_history_that_has_issued_it() {
+        let far = 5 << 36;
+        let cases = [
+            ("the same history", 15, "0@0 1@10".to_owned(), 16, true),
+            ("a later state", 15, "0@0 1@10 2@16 3@90".to_owned(), 99, true),
+            ("a copy from before the file", 15, "0@0 1@10 2@15".to_owned(), 99, false),
+            ("a copy whose leadership has not begun", 15, "0@0 1@10".to_owned(), 15, false),
+            ("a copy from before the leadership", 15, "0@0 2@10".to_owned(), 99, false),
+            ("ids that restores have raised", far + 5, format!("0@0 1@{far}"), far + 6, true),
+        ];
+        let issuer = Issuer::new(&list("1@10")[0]);
+        for (case, container, history, next, returns) in cases {
+            let aside = set_aside_container(ContainerId(container), Some(issuer), 0);
+            let original = original_container(aside, issuer, &list(&history), ContainerId(next));
+            assert_eq!(original, returns.then_some(ContainerId(container)), "{case}");
+        }
     }
 
     #[derive(Clone, Debug)]

@@ -46,6 +46,7 @@ use throttle::Allowance;
 use tier::{Admission, PIECE_BYTES};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
+use types::history::Issuer;
 use types::{BlockId, Principal, RateKind, WriteType};
 use ufs::{Priority, RateLimits};
 
@@ -85,6 +86,8 @@ impl Reads {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ReadSpec {
     pub block: BlockId,
+    /// The issuer of the block's id, if the caller knows it.
+    pub issuer: Option<Issuer>,
     /// Offset of the first byte within the block.
     pub offset: u64,
     /// `None` reads to the end of the block.
@@ -110,6 +113,7 @@ impl ReadSpec {
     pub fn whole(block: BlockId) -> ReadSpec {
         ReadSpec {
             block,
+            issuer: None,
             offset: 0,
             length: None,
             positioned: false,
@@ -206,7 +210,7 @@ impl BlockRead {
     ) -> Result<BlockRead, WorkerError> {
         let caller = caller.into();
         let opened_at = Instant::now();
-        let file = reads.resolver.for_read(&caller, spec.block.container()).await?;
+        let file = reads.resolver.for_issued_read(&caller, spec.block.container(), spec.issuer).await?;
         let mut read = BlockRead {
             block_range: 0..0,
             next_offset: spec.offset,

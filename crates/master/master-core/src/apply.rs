@@ -72,7 +72,7 @@ impl Core {
             changes.changes.extend(members.as_ref().map(group::record));
             let oldest_intent = self.namespace.intents().next().map_or(u64::MAX, |intent| intent.id.0);
             self.shared.oldest_intent.fetch_min(oldest_intent, Ordering::SeqCst);
-            self.shared.set_leadership_id(self.namespace.leadership());
+            self.shared.set_history(self.namespace.leaderships());
             self.shared.state.publish(changes).map_err(|err| err.to_string())?;
             self.shared.note_change();
             self.shared.oldest_intent.store(oldest_intent, Ordering::SeqCst);

@@ -189,7 +189,7 @@ impl Core {
         let stamper = Stamper::new(&namespace);
         shared.groups.set_table(namespace.users());
         shared.set_counters(namespace.counters());
-        shared.set_leadership_id(namespace.leadership());
+        shared.set_history(namespace.leaderships());
         if let Some(term) = node.term_at(node.applied()) {
             shared.record_term(node.applied(), term);
         }

@@ -11,6 +11,7 @@ use proto::grpc::{BlockInfo, BlockLocation};
 use std::cell::LazyCell;
 use std::net::IpAddr;
 use std::time::Duration;
+use types::history::Issuer;
 use types::{Monotonic, PersistenceState, RateKind};
 
 /// Block size shown for directories.
@@ -47,6 +48,7 @@ pub fn file_info_without_blocks(shared: &Shared, status: &Status) -> FileInfo {
 pub(crate) struct InfoContext {
     pub hides_store: bool,
     pub is_rate_limited: bool,
+    pub issuer: Option<Issuer>,
 }
 
 impl InfoContext {
@@ -55,6 +57,7 @@ impl InfoContext {
             // Every user can list `/`, whereas the mount table shows a URI only to those who may see it.
             hides_store: status.mount.path == status.spot.path && shared.config.security.is_required(),
             is_rate_limited: shared.rates.limits.applies(status.mount.id, &RateKind::ALL),
+            issuer: shared.issuer_of(status.spot.inode.container),
         }
     }
 }
@@ -64,6 +67,7 @@ pub(crate) fn info_in_context(context: InfoContext, status: &Status) -> FileInfo
     let ResolvedInode { inode, path, .. } = &status.spot;
     let mut info = FileInfo {
         file_id: Some(inode.container.file().to_wire()),
+        issuer: Some(Issuer::to_wire(context.issuer)),
         name: Some(path.file_name().to_owned()),
         path: Some(path.as_str().to_owned()),
         ufs_path: Some(if context.hides_store { String::new() } else { status.ufs_path() }),

@@ -15,6 +15,7 @@ use proto::admin::{Entry, ListEntriesRequest, ListEntriesResponse};
 use ring::hmac;
 use ring::rand::SystemRandom;
 use std::sync::LazyLock;
+use types::history::Issuer;
 use types::{PersistenceState, WriteType};
 
 /// A page ends early at this size, so that it fits into one message.
@@ -122,7 +123,7 @@ impl Inputs {
         let Inputs { status, context, numbers, lists_blocks, stable_for_ms, is_in_table_log, is_listing_due } = self;
         let Status { spot, mount, write_type } = status;
         let ResolvedInode { inode, path, key, parent: _, name: _, mount: _, renamed_above } = spot;
-        let InfoContext { hides_store, is_rate_limited } = context;
+        let InfoContext { hides_store, is_rate_limited, issuer } = context;
         let InodeNumbers { own, parent } = numbers;
         inode.write_to(out);
         for text in [path.as_str(), key, mount.path.as_str(), &mount.uri, write_type.map_or("", WriteType::name)] {
@@ -130,7 +131,8 @@ impl Inputs {
             out.extend_from_slice(text.as_bytes());
         }
         let renamed_above = renamed_above.map_or(0, |time| time.0.cast_unsigned());
-        for number in [*own, *parent, mount.id.0, u64::from(*stable_for_ms), renamed_above] {
+        let issuer = u64::from(Issuer::to_wire(*issuer));
+        for number in [*own, *parent, mount.id.0, u64::from(*stable_for_ms), renamed_above, issuer] {
             out.extend_from_slice(&number.to_le_bytes());
         }
         out.extend([*hides_store, *is_rate_limited, *lists_blocks, *is_in_table_log, *is_listing_due].map(u8::from));

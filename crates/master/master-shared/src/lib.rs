@@ -57,6 +57,7 @@ use crate::workers::locations::Locations;
 use crate::workers::registry::Registry;
 use access_tracking::AccessTracker;
 use admission::Admission;
+use arc_swap::ArcSwap;
 use authority::Authority;
 use expiry_guards::ExpiryGuards;
 use gateways::Gateways;
@@ -77,7 +78,8 @@ use store::Published;
 use store_changes::StoreChanges;
 use streams::Streams;
 use timers::Timers;
-use types::{Clock, Entropy, LogIndex, Monotonic};
+use types::history::{self, Issuer};
+use types::{Clock, ContainerId, Entropy, LogIndex, Monotonic};
 use uploads::Uploads;
 use yielding::YieldQueue;
 
@@ -92,7 +94,8 @@ pub struct Shared {
     pub state: Published<dyn meta::Store>,
     counters: RwLock<Option<Arc<meta::Counters>>>,
     applied: AtomicU64,
-    leadership_id: AtomicU64,
+    /// All leaderships, oldest first.
+    history: ArcSwap<Vec<history::Leadership>>,
     group: GroupStatus,
     pub fitness: Mutex<fitness::Fitness>,
     pub master_certificates: Mutex<MasterCertificates>,
@@ -155,7 +158,7 @@ impl Shared {
             state,
             counters: RwLock::default(),
             applied: AtomicU64::new(applied.0),
-            leadership_id: AtomicU64::new(0),
+            history: ArcSwap::default(),
             group: GroupStatus::default(),
             master_certificates: Mutex::default(),
             started: clock.monotonic(),
@@ -201,11 +204,18 @@ impl Shared {
 
     /// Returns the id of the newest leadership, which is never older than the published state.
     pub fn leadership_id(&self) -> u64 {
-        self.leadership_id.load(Ordering::SeqCst)
+        self.history.load().last().map_or(0, |newest| newest.id)
     }
 
-    pub fn set_leadership_id(&self, id: u64) {
-        self.leadership_id.store(id, Ordering::SeqCst);
+    /// Returns the leadership that issued a container of the published state.
+    pub fn issuer_of(&self, container: ContainerId) -> Option<Issuer> {
+        Issuer::of(container, &self.history.load())
+    }
+
+    pub fn set_history(&self, leaderships: &[history::Leadership]) {
+        if self.history.load().last() != leaderships.last() {
+            self.history.store(Arc::new(leaderships.to_vec()));
+        }
     }
 
     /// Returns the namespace's counters, which are never newer than the published state. Returns `None` before the

@@ -29,8 +29,8 @@ pub(crate) struct Index {
     pub workers: BTreeMap<WorkerId, WorkerRecord>,
     pub sessions: SessionIndex,
     pub users: Arc<UserTable>,
-    /// The id of the newest leadership.
-    pub leadership: u64,
+    /// All leaderships, oldest first.
+    pub leaderships: Vec<types::history::Leadership>,
     /// The keys that open intents reserve. Invariant: no key is at or below another.
     reserved: BTreeMap<MountKey, IntentId>,
     /// The keys whose upload has been granted and may complete at any time.
@@ -115,8 +115,8 @@ impl Index {
     /// Builds the index. Cost: a scan of the small families, the pending persists and the recorded outcomes.
     pub fn open(read: &dyn Read) -> Result<Index, StoreError> {
         let users = Arc::new(crate::user_table(read)?);
-        let leadership = crate::leaderships(read)?.last().map_or(0, |newest| newest.id);
-        let mut index = Index { users, leadership, sessions: SessionIndex::load(read)?, ..Index::default() };
+        let leaderships = crate::leaderships(read)?;
+        let mut index = Index { users, leaderships, sessions: SessionIndex::load(read)?, ..Index::default() };
         for family in FAMILIES {
             for_each(read, family, |key, value| index.apply_change(family, key, Some(value)))?;
         }
@@ -177,7 +177,7 @@ impl Index {
             }
             Family::State if StateKey::Leadership.covers(key) => {
                 if let Some(begun) = crate::leaderships::parse_key(key).filter(|_| value.is_some()) {
-                    self.leadership = begun.id;
+                    self.leaderships.push(begun);
                 }
                 Ok(())
             }

@@ -261,9 +261,9 @@ impl Namespace {
     pub fn cluster(&self) -> Option<ClusterId> {
         self.counters.cluster
     }
-    /// Returns the id of the newest leadership.
-    pub fn leadership(&self) -> u64 {
-        self.index.leadership
+    /// Returns all leaderships, oldest first.
+    pub fn leaderships(&self) -> &[types::history::Leadership] {
+        &self.index.leaderships
     }
     /// Returns the index of the last applied entry.
     pub fn applied(&self) -> LogIndex {

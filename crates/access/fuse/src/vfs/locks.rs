@@ -137,7 +137,7 @@ impl Vfs {
         requested: Instant,
     ) -> Result<()> {
         let (node, mut content) = (&handle.node, handle.node.content.write().await);
-        let mut current = current.filter(|current| current.status.created == node.created);
+        let mut current = current.filter(|current| node.is_inode_of(current));
         // The master withholds a path that the caller could not find by listing.
         if let Some(current) = current.as_mut().filter(|current| current.status.path == GfsPath::root()) {
             Arc::make_mut(current).status.path = node.path();

@@ -66,7 +66,7 @@ impl Vfs {
                 return Err(inode_errno(error));
             }
         };
-        if entry.status.created != node.created || !entry.status.path.is_within(&self.config.root) {
+        if !node.is_inode_of(&entry) || !entry.status.path.is_within(&self.config.root) {
             return Err(Errno::ESTALE);
         }
         self.expire_old_name(node, &entry, requested).await;

@@ -78,7 +78,7 @@ impl AsFd for LocalCopy {
 
 /// Takes each new lease before releasing the previous one, so that the block is never evictable.
 async fn renew(mut lease: Arc<FdLease>) {
-    let block = lease.block;
+    let block = lease.key;
     loop {
         sleep_until(lease.acquired + RENEW_AFTER).await;
         let connection = lease.connection.clone();

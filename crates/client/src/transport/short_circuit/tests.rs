@@ -91,6 +91,7 @@ impl Fixture {
 
 fn four_bytes_at(offset: u64) -> ReadSpec {
     ReadSpec {
+        issuer: None,
         block: ContainerId(7).block(0).expect("a small index"),
         offset,
         length: 4,

@@ -114,25 +114,40 @@ impl LeaseClient {
     ///
     /// Errors: the server's status, or UNAVAILABLE if the connection failed.
     pub async fn acquire(&mut self, blocks: Vec<u64>) -> Result<Vec<Option<LeasedFile>>, Status> {
-        self.request(blocks, false).await
+        self.request(blocks, Vec::new(), false).await
     }
 
     /// Like [`LeaseClient::acquire`], but also accepts partly cached blocks, whose reads the caller must report with
-    /// [`LeaseClient::report_ranges`].
+    /// [`LeaseClient::report_ranges`]. `issuers` has the issuer of each block's id.
     ///
     /// A request for no blocks waits until the server has processed all earlier reports. Send it only to a server that
     /// has leased a partly cached block, because servers before 0.7.0 do not respond to it.
-    pub async fn acquire_partial(&mut self, blocks: Vec<u64>) -> Result<Vec<Option<LeasedFile>>, Status> {
-        self.request(blocks, true).await
+    pub async fn acquire_partial(
+        &mut self,
+        blocks: Vec<u64>,
+        issuers: Vec<u32>,
+    ) -> Result<Vec<Option<LeasedFile>>, Status> {
+        self.request(blocks, issuers, true).await
     }
 
-    async fn request(&mut self, blocks: Vec<u64>, accepts_partial: bool) -> Result<Vec<Option<LeasedFile>>, Status> {
+    async fn request(
+        &mut self,
+        blocks: Vec<u64>,
+        issuers: Vec<u32>,
+        accepts_partial: bool,
+    ) -> Result<Vec<Option<LeasedFile>>, Status> {
         assert!(!self.is_busy, "one request at a time");
         self.is_busy = true;
         self.last_call_id = self.last_call_id.checked_add(1).unwrap_or(NO_CALL + 1);
         let count = blocks.len();
-        let request =
-            BorrowBlocks { blocks, by_part: true, reports_reads: true, accepts_partial, ..BorrowBlocks::default() };
+        let request = BorrowBlocks {
+            blocks,
+            issuers,
+            by_part: true,
+            reports_reads: true,
+            accepts_partial,
+            ..BorrowBlocks::default()
+        };
         let mut out = BytesMut::new();
         put(&mut out, Kind::Borrow, 0, self.last_call_id, &request.encode_to_vec());
         self.stream.write_all(&out).await.map_err(|error| self.connection_error(&error))?;

@@ -46,6 +46,8 @@ const MAX_REQUEST_BYTES: usize = 64 << 10;
 /// The blocks that a client asks to lease.
 pub struct LeaseRequest {
     pub blocks: Vec<u64>,
+    /// The issuer of each block's id, as far as the client has named them.
+    pub issuers: Vec<u32>,
     /// Whether the client understands [`FdLease::pieces`]. Any other client may get only whole blocks.
     pub accepts_partial: bool,
 }
@@ -268,6 +270,7 @@ impl LeaseSession {
                 reads,
                 held,
                 accepts_partial,
+                issuers,
                 ranges,
             } = BorrowBlocks::decode(frame.body).map_err(io::Error::other)?;
             for range in &ranges {
@@ -287,7 +290,7 @@ impl LeaseSession {
                 }
             }
             if !blocks.is_empty() || accepts_partial {
-                let request = LeaseRequest { blocks, accepts_partial };
+                let request = LeaseRequest { blocks, issuers, accepts_partial };
                 self.handle_lease_request(frame.call, request, by_part, reports_reads).await?;
             }
         }

@@ -58,7 +58,7 @@ fn server(dir: &Path, socket_path: Option<&Path>) -> (TestServer, Arc<AtomicUsiz
     let lease_block = Arc::new(lease_block);
     let started = start_native(Setup::default(), |service| {
         let service = service.with_reads(|_, _, _| Box::pin(futures::stream::empty()));
-        service.with_leases(socket, move |LeaseRequest { blocks, accepts_partial }, caller| {
+        service.with_leases(socket, move |LeaseRequest { blocks, accepts_partial, .. }, caller| {
             assert_eq!(caller.user, "ann");
             let leases = blocks.into_iter().map(|block| (block < REFUSED).then(|| lease_block(block, accepts_partial)));
             std::future::ready(leases.collect())
@@ -116,13 +116,13 @@ async fn a_bitmap_is_sent_on_request_and_limits_the_readable_ranges() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let (server, _) = server(dir.path(), None);
     let mut client = lease_client(&server).await;
-    let leased = client.acquire_partial(vec![PARTIAL, LARGE]).await.expect("the call succeeds");
+    let leased = client.acquire_partial(vec![PARTIAL, LARGE], Vec::new()).await.expect("the call succeeds");
     let [Some(partial), Some(whole)] = &leased[..] else { panic!("{leased:?}") };
     assert!(whole.is_whole() && whole.covers(&(0..u64::MAX)));
     assert!(!partial.is_whole());
     assert!(partial.covers(&(0..65_536)) && partial.covers(&(131_072..u64::MAX)));
     assert!(!partial.covers(&(0..65_537)) && !partial.covers(&(131_071..131_073)));
-    assert!(client.acquire_partial(Vec::new()).await.expect("an empty request gets a response").is_empty());
+    assert!(client.acquire_partial(Vec::new(), Vec::new()).await.expect("an empty request gets a response").is_empty());
     let leased = client.acquire(vec![PARTIAL]).await.expect("the call succeeds");
     assert!(leased[0].as_ref().is_some_and(LeasedFile::is_whole), "the handler was not offered a bitmap");
 }

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use tier::{AccessEvent, AccessKind, Class, PIECE_BYTES, Presence};
 use tracing::warn;
+use types::history::Issuer;
 use types::{BlockId, DirIndex, MountId};
 
 /// The in-memory form of a block's sidecar.
@@ -26,6 +27,7 @@ pub(super) struct PieceTable {
     /// The checksums of missing pieces are arbitrary.
     pub checksums: Checksums,
     pub mount: MountId,
+    pub issuer: Option<Issuer>,
     pub origin: Option<Origin>,
     pub class: Class,
     pub is_extra: bool,
@@ -37,6 +39,7 @@ impl PieceTable {
     pub(super) fn sidecar(&self, block: BlockId) -> Sidecar {
         Sidecar {
             block,
+            issuer: self.issuer,
             class: self.class,
             is_extra: self.is_extra,
             mount: self.mount,
@@ -48,8 +51,8 @@ impl PieceTable {
 }
 
 impl From<Sidecar> for PieceTable {
-    fn from(Sidecar { class, is_extra, mount, origin, presence, checksums, .. }: Sidecar) -> PieceTable {
-        PieceTable { presence, checksums, mount, origin, class, is_extra, version: 0 }
+    fn from(Sidecar { issuer, class, is_extra, mount, origin, presence, checksums, .. }: Sidecar) -> PieceTable {
+        PieceTable { presence, checksums, mount, issuer, origin, class, is_extra, version: 0 }
     }
 }
 
@@ -187,14 +190,21 @@ impl Lease {
         let start = u64::from(piece) * PIECE_BYTES;
         start..(start + PIECE_BYTES).min(self.block.length)
     }
-    /// Returns whether data from `origin` may be combined with the cached pieces. A complete block is always
-    /// compatible, because it belongs to the generation in its id, wherever the object has moved since.
+    /// Returns whether the cached pieces belong to the object at `origin`, and may be combined with its data.
     pub fn is_compatible_with(&self, origin: &Origin) -> bool {
         let table = self.block.table.lock();
-        match &table.origin {
-            Some(cached_origin) => cached_origin == origin || table.presence.is_whole(),
-            None => table.presence.is_whole(),
+        if !table.presence.is_whole() {
+            return table.origin.as_ref() == Some(origin);
         }
+        // A whole block belongs to the generation that its id and issuer name, wherever the object has moved since.
+        // Without an issuer, only the version can show that the id was issued twice.
+        let version = table.origin.as_ref().and_then(|cached| cached.fingerprint.as_ref());
+        table.issuer.is_some() || version.zip(origin.fingerprint.as_ref()).is_none_or(|(one, other)| one == other)
+    }
+    /// Returns whether the block is compatible with every origin of its file.
+    pub fn is_whole_and_issued(&self) -> bool {
+        let table = self.block.table.lock();
+        table.presence.is_whole() && table.issuer.is_some()
     }
     pub fn corruption(&self) -> &CorruptionFlag {
         &self.block.corruption

@@ -69,6 +69,7 @@ mod tests {
             presence,
             checksums,
             mount: MountId(1),
+            issuer: None,
             origin: None,
             class: Class::Evictable,
             is_extra: false,

@@ -1,26 +1,31 @@
 //! The leaderships under which each directory received its blocks, and the leader's verdict on them.
 //!
+//! The directory's list can be lost or replaced, so each block also records the issuer of its id. The first verdict
+//! after a scan checks both. From then on, the list in memory covers all blocks.
+//!
 //! Invariant: a directory gets a newer list only after the blocks that it distrusts are durably gone. A list that cannot
 //! be replaced is removed, because it would discredit the blocks that arrive later.
 
+mod aside;
 mod purge;
 
 use super::disk::FAILOVER_TIMEOUT;
 use super::io::BlockIo;
 use super::layout::{Dir, temporary_path, write_atomically};
-use super::scan::Scan;
+use super::scan::{Scan, ScannedBlock};
 use super::{BlockStore, Inner};
 use crate::error::WorkerError;
 use durable::Durability;
 use futures::future::join_all;
+use hashbrown::HashMap;
 use purge::Distrust;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind as IoKind;
 use std::ops::Range;
 use std::sync::Arc;
 use tracing::{debug, warn};
-use types::history::{Leadership, SET_ASIDE, distrusted_from};
-use types::{ContainerId, DirIndex};
+use types::history::{Issuer, Leadership, SET_ASIDE, distrusted_from};
+use types::{BlockId, ContainerId, DirIndex};
 
 const MAGIC: &[u8] = b"GFSLEAD1";
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -31,6 +36,8 @@ pub struct Verdict {
     pub distrusted_from: BTreeMap<Vec<Leadership>, ContainerId>,
     /// The list that all directories take.
     pub newest: Vec<Leadership>,
+    /// The next container that the leader will issue.
+    pub next: ContainerId,
     /// The containers that no file of the leader's history will have. Their blocks stay.
     pub quarantined: Vec<Range<ContainerId>>,
 }
@@ -41,6 +48,10 @@ pub(super) struct History {
     stored: BTreeMap<DirIndex, Vec<Leadership>>,
     /// The list of all directories, once a leader has judged them.
     judged: Option<Vec<Leadership>>,
+    /// The issuers of the scanned blocks that no verdict has checked yet.
+    unchecked: HashMap<BlockId, Issuer>,
+    /// The issuers of the blocks that are set aside. Some may have been dropped since.
+    aside: BTreeMap<BlockId, Issuer>,
     /// The number of blocks that were dropped or set aside since the start.
     distrusted_blocks: usize,
 }
@@ -55,6 +66,16 @@ impl History {
             history.stored.insert(dir.index, list);
         }
         history
+    }
+
+    /// Notes a block for the next verdict. Returns the issuer of an earlier copy with the same id.
+    pub fn record_scanned(&mut self, scanned: &ScannedBlock) -> Option<Issuer> {
+        let block = scanned.copy.block;
+        match scanned.issuer {
+            Some(issuer) if SET_ASIDE.contains(&block.container()) => self.aside.insert(block, issuer),
+            Some(issuer) => self.unchecked.insert(block, issuer),
+            None => self.unchecked.remove(&block),
+        }
     }
 
     fn list_of(&self, dir: DirIndex) -> Vec<Leadership> {
@@ -86,16 +107,20 @@ impl BlockStore {
         self.inner.history.lock().distrusted_blocks
     }
 
-    /// Removes the distrusted blocks, and gives all directories the new list. A directory whose blocks cannot be removed
-    /// is abandoned, and is judged again at the next start.
+    /// Removes the distrusted blocks, gives all directories the new list, and returns the blocks that were set aside
+    /// from this history. A directory whose blocks cannot be removed is abandoned, and is judged again at the next start.
     ///
     /// Not cancel-safe. No other verdict may be applied from the time that the lists were read until this returns.
     pub async fn apply_verdict(&self, verdict: Verdict) {
         let inner = &self.inner;
+        let unchecked = std::mem::take(&mut inner.history.lock().unchecked).into_iter();
+        let foreign = unchecked.filter(|(block, issuer)| is_foreign(*block, *issuer, &verdict.newest, verdict.next));
+        let foreign: Arc<BTreeSet<BlockId>> = Arc::new(foreign.map(|(block, _)| block).collect());
         let purge = async |dir: DirIndex| {
             let list = inner.history.lock().list_of(dir);
-            let Some(from) = verdict.distrusted_from.get(&list).copied() else { return };
-            let distrust = Distrust { from, quarantined: verdict.quarantined.clone(), list };
+            let from = verdict.distrusted_from.get(&list).copied().unwrap_or(SET_ASIDE.start);
+            let quarantined = verdict.quarantined.clone();
+            let distrust = Distrust { from, foreign: Arc::clone(&foreign), quarantined, list };
             match inner.purge(dir, Arc::new(distrust)).await {
                 Ok(blocks) => inner.history.lock().distrusted_blocks += blocks,
                 Err(error) => {
@@ -105,18 +130,24 @@ impl BlockStore {
             }
         };
         join_all(inner.working_directories().into_iter().map(purge)).await;
-        inner.history.lock().judged = Some(verdict.newest);
+        inner.history.lock().judged = Some(verdict.newest.clone());
         let save = |dir: DirIndex| {
             let shared = Arc::clone(inner);
             inner.on_disk(dir, FAILOVER_TIMEOUT, move || shared.save_leaderships(shared.dir(dir)))
         };
         // A disk that hangs takes no blocks, and maintenance saves its list before it does again.
         join_all(inner.working_directories().into_iter().map(save)).await;
+        inner.return_blocks(&verdict.newest, verdict.next).await;
         inner.wake.notify_one();
     }
 }
 
 impl Inner {
+    /// Returns the issuer for a new block. The response that named its file has had its leadership accepted.
+    pub(super) fn issuer_of(&self, block: BlockId) -> Option<Issuer> {
+        Issuer::of(block.container(), self.history.lock().judged.as_deref()?)
+    }
+
     /// Writes the judged list to a directory, unless it is there already. Blocking.
     pub(super) fn save_leaderships(&self, dir: &Dir) {
         let mut saved = dir.saved_leadership.lock();
@@ -141,12 +172,13 @@ impl Inner {
     /// its blocks belong to this history. Blocking.
     pub(super) fn check_history(&self, dir: &Dir, scan: &Scan) -> Result<(), WorkerError> {
         let list = read_list(self.io.as_ref(), dir);
-        if list.is_empty() {
-            return Ok(());
-        }
         let judged = self.history.lock().judged.clone().unwrap_or_default();
         let distrusted = distrusted_from(&list, &judged, SET_ASIDE.start).unwrap_or(SET_ASIDE.start)..SET_ASIDE.start;
-        if scan.blocks.iter().any(|block| distrusted.contains(&block.copy.block.container())) {
+        let is_distrusted = |ScannedBlock { copy, issuer, .. }: &ScannedBlock| {
+            distrusted.contains(&copy.block.container())
+                || issuer.is_some_and(|issuer| is_foreign(copy.block, issuer, &judged, SET_ASIDE.start))
+        };
+        if scan.blocks.iter().any(is_distrusted) {
             return Err(WorkerError::Layout {
                 why: format!(
                     "storage directory {} may have blocks of files that the masters have lost; restart the worker, so \
@@ -155,8 +187,18 @@ impl Inner {
                 ),
             });
         }
-        remove_list(self.io.as_ref(), dir)
+        let mut history = self.history.lock();
+        scan.blocks.iter().for_each(|block| _ = history.record_scanned(block));
+        drop(history);
+        if list.is_empty() { Ok(()) } else { remove_list(self.io.as_ref(), dir) }
     }
+}
+
+/// Returns whether `history`, whose next container is `next`, has no file for a block with this issuer.
+fn is_foreign(block: BlockId, issuer: Issuer, history: &[Leadership], next: ContainerId) -> bool {
+    let container = block.container();
+    !SET_ASIDE.contains(&container)
+        && (container >= next || Issuer::differs(Some(issuer), Issuer::of(container, history)))
 }
 
 /// Returns an empty list if the file is missing or damaged.

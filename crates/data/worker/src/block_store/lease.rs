@@ -204,6 +204,7 @@ impl Inner {
         let checksums = Checksums::blank(length);
         let first_bytes = presence.bytes_of(0);
         let serial = self.next_serial();
+        let issuer = self.issuer_of(block);
         let mut state = self.state.lock();
         let size = AllocationSize { first_bytes, whole_bytes: length };
         let placement = match state.tiers.place_fetched(block, size) {
@@ -217,8 +218,16 @@ impl Inner {
         state.tiers.begin(block, placement.dir, namespace, Class::Evictable, Stage::Committed, size);
         let mount = origin.mount;
         let origin = Some(origin.clone());
-        let table =
-            PieceTable { presence, checksums, mount, origin, class: Class::Evictable, is_extra: false, version: 0 };
+        let table = PieceTable {
+            presence,
+            checksums,
+            mount,
+            issuer,
+            origin,
+            class: Class::Evictable,
+            is_extra: false,
+            version: 0,
+        };
         let open = Arc::new(Block::new(BlockCopy { block, serial }, placement.dir, None, table));
         state.set_current(open.copy, None, Some(Arc::clone(&open)));
         drop(state);

@@ -80,10 +80,14 @@ impl Inner {
         let old = source.block.copy;
         let dir = source.block.dir;
         let new = BlockCopy { block: target.block, serial: self.next_serial() };
+        let issuer = self.issuer_of(new.block);
         let (sidecar, version) = {
             let table = source.block.table.lock();
             let origin = Some(target.origin.clone());
-            (Sidecar { class: Class::Evictable, is_extra: false, origin, ..table.sidecar(new.block) }, table.version)
+            (
+                Sidecar { issuer, class: Class::Evictable, is_extra: false, origin, ..table.sidecar(new.block) },
+                table.version,
+            )
         };
         let inner = Arc::clone(self);
         let bytes = sidecar.presence.resident_bytes();

@@ -6,7 +6,7 @@ use super::corrupt::CorruptPieces;
 use super::disk::FAILOVER_TIMEOUT;
 use super::history::History;
 use super::io::{BlockIo, DirectoryLock};
-use super::layout::{Dir, Identity};
+use super::layout::{BlockCopy, Dir, Identity};
 use super::prefetch_budget::PrefetchBudget;
 use super::scan::{self, ScannedBlock};
 use super::state_lock::StateLock;
@@ -26,6 +26,7 @@ use std::time::{Duration, Instant};
 use tier::{AccessEvent, AccessKind, Advisor, Class, Directory, DirectorySpec, NamespaceIndex, Settings, Tiers};
 use tokio::sync::Notify;
 use tracing::{error, warn};
+use types::history::Issuer;
 use types::{BlockId, DirIndex, Monotonic};
 
 /// How long a starting worker waits for the first response of its disks.
@@ -88,7 +89,7 @@ impl BlockStore {
             let panicked = || Err(WorkerError::Bug("the scan of a storage directory panicked".into()));
             running.into_iter().map(|(dir, scan)| (dir, scan.join().unwrap_or_else(|_| panicked()))).collect()
         });
-        let history = History::load(io.as_ref(), &working);
+        let mut history = History::load(io.as_ref(), &working);
         let mut state = State::new(tiers);
         let (mut serial_max, mut scanned, mut quarantined) = (0, Vec::new(), Vec::new());
         for (index, scan) in scans {
@@ -106,13 +107,21 @@ impl BlockStore {
         }
         // The order of creation stands in for the order of last access, unless that was saved.
         scanned.sort_unstable_by_key(|(_, block)| (block.copy.serial, block.slot));
+        let mut displaced = Vec::new();
         for (dir, block) in scanned {
             let (id, namespace) = (block.copy.block, metrics.spaces.index_of(block.mount));
+            let older_issuer = history.record_scanned(&block);
             // A crash during a move can leave two copies of a block, and the newer one wins.
             if !state.adopt(dir, block, namespace)
                 && let Some((info, older)) = state.tiers.remove(id).zip(state.blocks.remove(id))
             {
-                state.discard_duplicate(&dirs[usize::from(info.dir.0)], id, older);
+                // An archive that was unpacked over the directory can also have added another file's only copy.
+                if Issuer::differs(older_issuer, block.issuer) && info.class != Class::Evictable && older.slot.is_none()
+                {
+                    displaced.push((info.dir, BlockCopy { block: id, serial: older.serial }));
+                } else {
+                    state.discard_duplicate(&dirs[usize::from(info.dir.0)], id, older);
+                }
                 state.adopt(dir, block, namespace);
             }
         }
@@ -165,6 +174,9 @@ impl BlockStore {
             metrics,
             locks: Mutex::new(locks),
         };
+        for (dir, copy) in displaced {
+            inner.displace(inner.dir(dir), copy);
+        }
         inner.write_siblings(&[]);
         inner.working_directories().into_iter().for_each(|dir| inner.measure_space(inner.dir(dir)));
         Ok((BlockStore { inner: Arc::new(inner) }, identity))

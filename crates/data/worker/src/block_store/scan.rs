@@ -10,12 +10,14 @@ use std::io::ErrorKind as IoKind;
 use std::path::PathBuf;
 use tier::Class;
 use tracing::{info, warn};
+use types::history::Issuer;
 use types::{BlockId, MountId};
 
 /// A usable block that the scan found.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ScannedBlock {
     pub copy: BlockCopy,
+    pub issuer: Option<Issuer>,
     pub mount: MountId,
     pub class: Class,
     pub is_extra: bool,
@@ -27,9 +29,9 @@ pub struct ScannedBlock {
 
 impl ScannedBlock {
     pub fn new(copy: BlockCopy, sidecar: &Sidecar) -> ScannedBlock {
-        let Sidecar { mount, class, is_extra, .. } = *sidecar;
+        let Sidecar { issuer, mount, class, is_extra, .. } = *sidecar;
         let (is_packable, resident_bytes) = (sidecar.is_packable(), sidecar.presence.resident_bytes());
-        ScannedBlock { copy, mount, class, is_extra, is_packable, resident_bytes, slot: None }
+        ScannedBlock { copy, issuer, mount, class, is_extra, is_packable, resident_bytes, slot: None }
     }
 }
 

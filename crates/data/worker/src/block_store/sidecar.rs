@@ -6,6 +6,7 @@
 use super::pack::PACKED_BYTES_MAX;
 use rpc::Checksums;
 use tier::{Class, Presence};
+use types::history::Issuer;
 use types::{BlockId, Fingerprint, MountId};
 
 const MAGIC: [u8; 8] = *b"GFSBLOCK";
@@ -32,6 +33,8 @@ pub struct Origin {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Sidecar {
     pub block: BlockId,
+    /// `None` if a release before 0.8.0 wrote the block, or the worker's list did not reach back to its id.
+    pub issuer: Option<Issuer>,
     pub class: Class,
     /// Whether this is an extra copy of a block that another worker holds.
     pub is_extra: bool,
@@ -69,7 +72,7 @@ impl Sidecar {
         out.extend(self.mount.0.to_le_bytes());
         out.extend(length_field(key));
         out.extend(length_field(&fingerprint));
-        out.extend(u32::from(self.is_extra).to_le_bytes());
+        out.extend(Marks { is_extra: self.is_extra, issuer: self.issuer }.encode());
         out.extend(key.as_bytes().iter().take(usize::from(u16::MAX)));
         out.extend(fingerprint.as_bytes().iter().take(usize::from(u16::MAX)));
         out.extend(self.presence.words().iter().flat_map(|word| word.to_le_bytes()));
@@ -99,7 +102,7 @@ impl Sidecar {
         let mount = MountId(u64::from_le_bytes(reader.array()?));
         let key_bytes = u16::from_le_bytes(reader.array()?);
         let fingerprint_bytes = u16::from_le_bytes(reader.array()?);
-        let is_extra = u32::from_le_bytes(reader.array()?) & 1 == 1;
+        let Marks { is_extra, issuer } = Marks::decode(reader.array()?);
         let key = reader.text(key_bytes)?;
         let fingerprint_text = reader.text(fingerprint_bytes)?;
         let blank = Presence::empty(length).filter(|blank| blank.pieces() == pieces).ok_or("its length is invalid")?;
@@ -116,7 +119,24 @@ impl Sidecar {
         };
         // An empty key means that there is no origin.
         let origin = (mount.0 > 0 && !key.is_empty()).then_some(Origin { mount, key, fingerprint });
-        Ok(Sidecar { block, class, is_extra, mount, origin, presence, checksums })
+        Ok(Sidecar { block, issuer, class, is_extra, mount, origin, presence, checksums })
+    }
+}
+
+/// A word that sidecars and pack indexes share. Earlier releases read only its lowest bit.
+pub(super) struct Marks {
+    pub is_extra: bool,
+    pub issuer: Option<Issuer>,
+}
+
+impl Marks {
+    pub fn encode(&self) -> [u8; 4] {
+        ((Issuer::to_wire(self.issuer) << 1) | u32::from(self.is_extra)).to_le_bytes()
+    }
+
+    pub fn decode(bytes: [u8; 4]) -> Marks {
+        let word = u32::from_le_bytes(bytes);
+        Marks { is_extra: word & 1 == 1, issuer: Issuer::from_wire(word >> 1) }
     }
 }
 
@@ -164,6 +184,7 @@ mod tests {
         presence.insert(2);
         Sidecar {
             block: ContainerId(1).block(2).expect("small"),
+            issuer: None,
             class: Class::Unpersisted,
             is_extra: false,
             mount: MountId(3),
@@ -196,6 +217,8 @@ mod tests {
         let expected =
             expected.replacen("4b01", "4b02", 1).replace("0000000004030201", &format!("{}04030201", "0".repeat(56)));
         assert_eq!(hex[..hex.len() - 8], expected);
+        let marked = Sidecar { issuer: Issuer::from_wire(0x4000_0001), is_extra: true, ..newer() };
+        assert_eq!(marked.encode()[44..48], [3, 0, 0, 0x80]);
     }
 
     #[test]
@@ -230,7 +253,7 @@ mod tests {
     proptest! {
         #[test]
         fn sidecar_round_trips(
-            length in 0u64..100 * PIECE_BYTES, set in proptest::collection::vec(0u32..100, 0..50), pinned: bool, old: bool, is_extra: bool, key in "[a-zé/]{0,40}",
+            length in 0u64..100 * PIECE_BYTES, set in proptest::collection::vec(0u32..100, 0..50), pinned: bool, old: bool, is_extra: bool, issuer: u32, key in "[a-zé/]{0,40}",
         ) {
             let mut presence = Presence::empty(length).expect("small");
             set.into_iter().for_each(|piece| { presence.insert(piece); });
@@ -240,7 +263,7 @@ mod tests {
             let origin = (!key.is_empty()).then_some(Origin { mount, key, fingerprint: None });
             let class = if pinned { Class::Pinned } else { Class::Evictable };
             let block = ContainerId(9).block(0).expect("small");
-            let written = Sidecar { block, class, is_extra, mount, origin, presence, checksums };
+            let written = Sidecar { block, issuer: Issuer::from_wire(issuer), class, is_extra, mount, origin, presence, checksums };
             prop_assert_eq!(Sidecar::decode(&written.encode()), Ok(written));
         }
 

@@ -203,6 +203,7 @@ impl BlockStream {
         let copy = self.copy;
         let dir = self.dir;
         let StreamSpec { mount, class, .. } = self.spec;
+        let issuer = self.inner.issuer_of(copy.block);
         let publish = move |writer: &mut WriterState| {
             let bug = || WorkerError::Bug(format!("{} has {} bytes", copy.block, writer.checksums.bytes()));
             let presence = Presence::whole(writer.checksums.bytes()).ok_or_else(bug)?;
@@ -210,6 +211,7 @@ impl BlockStream {
                 presence,
                 checksums: writer.checksums.clone(),
                 mount,
+                issuer,
                 origin: None,
                 class,
                 is_extra: false,

@@ -7,7 +7,7 @@ mod history;
 
 use super::MasterLink;
 use super::resolve_batch::ResolveBatcher;
-use crate::block_store::{BlockStore, Origin};
+use crate::block_store::{BlockStore, Lease, Origin};
 use crate::error::WorkerError;
 use crate::metrics::Metrics;
 use crate::recent::Recent;
@@ -25,6 +25,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
+use types::history::Issuer;
 use types::{
     BlockId, Clock, ContainerId, ErrorKind, Fingerprint, GfsPath, Mode, Monotonic, MountId, Principal, Proof, Reason,
     WriteType,
@@ -58,6 +59,7 @@ const GRACE_PERIOD: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug)]
 pub struct ResolvedFile {
     pub container: ContainerId,
+    pub issuer: Option<Issuer>,
     pub mount: MountId,
     /// The key under which the mount's store has or will have the content. `None` if the file exists only in the cache.
     pub key: Option<String>,
@@ -136,6 +138,7 @@ impl ResolvedFile {
         }
         Ok(ResolvedFile {
             container: ContainerId(response.container),
+            issuer: Issuer::from_wire(response.issuer),
             mount: MountId(response.mount),
             directory: GfsPath::parse(&response.directory).unwrap_or_else(|_| GfsPath::root()),
             is_persisted: response.persisted,
@@ -174,6 +177,13 @@ impl ResolvedFile {
         // A read that outlives its history must not fill the blocks of the next file with this container.
         let key = self.key.clone().filter(|_| self.trust.covers(self.container))?;
         Some(Origin { mount: self.mount, key, fingerprint: self.fingerprint.clone() })
+    }
+
+    /// Returns whether a cached block with an id of this file has its content.
+    pub fn owns(&self, lease: &Lease) -> bool {
+        // A read that outlives its history must not find the blocks of the next file with this container.
+        let has_same_origin = || self.origin().is_some_and(|origin| lease.is_compatible_with(&origin));
+        self.trust.covers(self.container) && (self.key.is_none() || lease.is_whole_and_issued() || has_same_origin())
     }
 }
 
@@ -279,6 +289,23 @@ impl Resolver {
         }
     }
 
+    /// Like [`Resolver::for_read`], for a caller that knows the issuer of its file's id. Fails as stale if the container
+    /// now belongs to another file.
+    pub async fn for_issued_read(
+        &self,
+        caller: &Principal,
+        container: ContainerId,
+        issuer: Option<Issuer>,
+    ) -> Result<Arc<ResolvedFile>, WorkerError> {
+        let file = self.for_read(caller, container).await?;
+        // Either the caller or this worker's cache is from a history that the masters have left.
+        if Issuer::differs(file.issuer, issuer) {
+            Box::pin(self.refresh(caller, container, issuer)).await
+        } else {
+            Ok(file)
+        }
+    }
+
     /// Caches the result of the client's own lookup, so that [`Resolver::for_read`] need not repeat it. Returns `None` and
     /// changes nothing if the grant is not valid for this caller and container.
     pub fn accept_grant(&self, caller: &Principal, container: ContainerId, signed: &[u8]) -> Option<()> {
@@ -296,10 +323,25 @@ impl Resolver {
         Some(())
     }
 
-    /// Resolves a file for reading and replaces its cached metadata, which the caller has found to be stale.
-    pub async fn refresh(&self, caller: &Principal, container: ContainerId) -> Result<Arc<ResolvedFile>, WorkerError> {
+    /// Resolves a file for reading and replaces its cached metadata, which the caller has found to be stale. Fails
+    /// as stale if the container has another issuer than the given one.
+    pub async fn refresh(
+        &self,
+        caller: &Principal,
+        container: ContainerId,
+        issuer: Option<Issuer>,
+    ) -> Result<Arc<ResolvedFile>, WorkerError> {
         self.forget(container);
-        wait_for_master(READ_TIMEOUT, || self.resolve(container, caller, Access::Read)).await
+        let file = wait_for_master(READ_TIMEOUT, || self.resolve(container, caller, Access::Read)).await?;
+        if !Issuer::differs(file.issuer, issuer) {
+            return Ok(file);
+        }
+        Err(WorkerError::Master {
+            verb: "look the file up",
+            kind: ErrorKind::Unavailable,
+            reason: Reason::Stale,
+            words: "the masters continue from a state in which its id belongs to another file; open it again".into(),
+        })
     }
 
     /// Resolves a file on behalf of the worker itself, without a user's permission.

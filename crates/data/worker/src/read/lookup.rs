@@ -173,11 +173,8 @@ impl BlockRead {
 
     /// Returns whether a cached copy has the version and length that this read expects.
     fn matches_version(&self, lease: &Lease) -> bool {
-        if self.file.key.is_none() {
-            return lease.length() >= self.block_length();
-        }
-        // A partial block is completed from the object, so another origin would mix two versions in it.
-        let has_same_origin = || self.file.origin().is_some_and(|origin| lease.is_compatible_with(&origin));
-        lease.length() == self.block_length() && (lease.is_whole() || has_same_origin())
+        let may_be_longer = self.file.key.is_none();
+        let length = self.block_length();
+        (lease.length() == length || (may_be_longer && lease.length() > length)) && self.file.owns(lease)
     }
 }

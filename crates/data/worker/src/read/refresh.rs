@@ -27,7 +27,7 @@ impl BlockRead {
             return Err(WorkerError::NotHere { block });
         }
         self.refreshes.for_unpersisted_file = true;
-        let file = self.reads.resolver.refresh(&self.caller, block.container()).await?;
+        let file = self.reads.resolver.refresh(&self.caller, block.container(), self.file.issuer).await?;
         if !self.can_continue_with(&file) {
             return Err(WorkerError::Superseded { block });
         }
@@ -41,6 +41,7 @@ impl BlockRead {
         let Some(successor) = self.reads.resolver.successor_of(&self.file) else { return Ok(false) };
         let Some(block) = successor.container.block(self.spec.block.index()) else { return Ok(false) };
         self.spec.block = block;
+        self.spec.issuer = successor.issuer;
         self.spec.length = Some(self.end_offset - self.spec.offset);
         self.file = Arc::new(ResolvedFile { cacheable: self.file.cacheable, ..ResolvedFile::clone(&successor) });
         self.lease = None;
@@ -60,7 +61,8 @@ impl BlockRead {
             return Ok(());
         }
         self.refreshes.for_changed_object = true;
-        let Ok(file) = self.reads.resolver.refresh(&self.caller, self.spec.block.container()).await else {
+        let Ok(file) = self.reads.resolver.refresh(&self.caller, self.spec.block.container(), self.file.issuer).await
+        else {
             return Err(error);
         };
         if file.successor.is_some() {

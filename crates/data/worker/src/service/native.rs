@@ -14,6 +14,7 @@ use rpc::{Checksums, Part, Parts, ReadPriority, WriteSink, WriteSinkFuture, wire
 use std::sync::Arc;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use tonic::Status;
+use types::history::Issuer;
 use types::{MountId, Principal};
 
 const _: () = assert!(wire::PIECE_BYTES as u64 == tier::PIECE_BYTES, "checksums are sent as stored");
@@ -89,7 +90,17 @@ fn spec_of(request: &ReadBlock) -> Result<ReadSpec, WorkerError> {
     let length = Some(length);
     let no_cache = passes;
     let unchecked = !checked;
-    Ok(ReadSpec { offset, length, positioned, no_cache, unchecked, is_for_peer: from_worker, ..ReadSpec::whole(block) })
+    let issuer = Issuer::from_wire(request.issuer);
+    Ok(ReadSpec {
+        issuer,
+        offset,
+        length,
+        positioned,
+        no_cache,
+        unchecked,
+        is_for_peer: from_worker,
+        ..ReadSpec::whole(block)
+    })
 }
 
 /// Opens the sink for one write.

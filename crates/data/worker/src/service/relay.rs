@@ -42,7 +42,7 @@ impl Relay {
         if reads.store.resident_bytes(block).is_some() {
             return Ok(None);
         }
-        let file = reads.resolver.for_read(caller, block.container()).await?;
+        let file = reads.resolver.for_issued_read(caller, block.container(), spec.issuer).await?;
         let is_stored = file.is_persisted && file.key.is_some();
         let range = file.range_of(block);
         let length = range.end - range.start;

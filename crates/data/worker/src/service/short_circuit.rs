@@ -17,6 +17,7 @@ use rpc::{FdLease, LeaseRequest};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tier::Presence;
+use types::history::Issuer;
 use types::{BlockId, Principal, RateKind};
 
 /// At most 1/N of the worker's capacity may be leased at once, which leaves the rest for new blocks.
@@ -42,8 +43,10 @@ impl ShortCircuit {
     /// Returns a descriptor lease for each block, or `None` if it cannot be leased or `caller` may not read it. A
     /// normal read then returns the data or reports the reason.
     pub async fn lease_blocks(&self, request: LeaseRequest, caller: &Principal) -> Vec<Option<FdLease>> {
-        let LeaseRequest { blocks, accepts_partial } = request;
-        let resolved = join_all(blocks.into_iter().map(|raw| self.resolve(raw, caller))).await;
+        let LeaseRequest { blocks, issuers, accepts_partial } = request;
+        let issuers = issuers.into_iter().map(Issuer::from_wire).chain(std::iter::repeat(None));
+        let resolved =
+            join_all(blocks.into_iter().zip(issuers).map(|(raw, issuer)| self.resolve(raw, issuer, caller))).await;
         let readable: Vec<BlockId> = resolved.iter().flatten().map(|readable| readable.block).collect();
         let mut leases = self.reads.store.leases(&readable).await.into_iter();
         let max_bytes = self.reads.store.measured_capacity_bytes() / LEASED_DIVISOR;
@@ -63,9 +66,9 @@ impl ShortCircuit {
     }
 
     /// Resolves the block's file, if `caller` may read it.
-    async fn resolve(&self, raw: u64, caller: &Principal) -> Option<Readable> {
+    async fn resolve(&self, raw: u64, issuer: Option<Issuer>, caller: &Principal) -> Option<Readable> {
         let block = block_of(i64::try_from(raw).ok()).ok()?;
-        let file = self.reads.resolver.for_read(caller, block.container()).await.ok()?;
+        let file = self.reads.resolver.for_issued_read(caller, block.container(), issuer).await.ok()?;
         // The worker cannot delay reads through a descriptor.
         let is_limited = self.reads.rates.applies(file.mount, &RateKind::CLIENT);
         (!is_limited && file.complete && !file.range_of(block).is_empty()).then_some(Readable { block, file })
@@ -83,10 +86,10 @@ impl ShortCircuit {
         let cached = lease.presence();
         let cached_bytes = cached.resident_bytes();
         let has_capacity = self.leased_bytes.load(Ordering::Relaxed) + cached_bytes <= max_bytes;
-        if lease.length() != range.end - range.start || !has_capacity {
+        if lease.length() != range.end - range.start || !has_capacity || !file.owns(&lease) {
             return None;
         }
-        // A whole block has passed its checks, and always belongs to the generation in its id.
+        // A whole block has passed its checks.
         let pieces = match cached.is_whole() {
             true => None,
             false if accepts_partial => Some(self.leasable_pieces(&lease, file, cached)?.words().to_vec()),

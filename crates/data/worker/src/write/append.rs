@@ -1,7 +1,7 @@
 //! The worker's part in an append: the copy of its base in the under store, and the handover of the base's blocks.
 
 use super::{BlockWrite, Sink, StoreWrite, Writes};
-use crate::block_store::{LinkTarget, Origin, ReadOutcome};
+use crate::block_store::{Lease, LinkTarget, Origin, ReadOutcome};
 use crate::budget::BUFFER_BYTES;
 use crate::error::WorkerError;
 use crate::master_client::resolve::{AppendBase, DraftUpload, ResolvedFile};
@@ -55,9 +55,9 @@ async fn continue_last_block(
     let index = base.length / draft.block_bytes;
     let length = base.length % draft.block_bytes;
     let Some((source, target)) = base.container.block(index).zip(draft.container.block(index)) else { return Ok(None) };
-    let Some(lease) = writes.store.lease(source).await?.filter(|it| it.is_whole() && it.length() == length) else {
-        return Ok(None);
-    };
+    let Some(origin) = base_origin(draft) else { return Ok(None) };
+    let is_usable = |lease: &Lease| lease.is_whole() && lease.length() == length && lease.is_compatible_with(&origin);
+    let Some(lease) = writes.store.lease(source).await?.filter(is_usable) else { return Ok(None) };
     let mut block =
         BlockWrite::begin(Arc::clone(writes), caller.clone(), Arc::clone(draft), target, Class::Evictable).await?;
     let Sink::Cache(stream) = &mut block.sink else { return Ok(None) };
@@ -69,6 +69,11 @@ async fn continue_last_block(
         stream.append(bytes, Checksums::default()).await?;
     }
     Ok(Some(block))
+}
+
+/// Returns the object that an append's draft extends.
+fn base_origin(draft: &ResolvedFile) -> Option<Origin> {
+    Some(Origin { fingerprint: base_version(draft.draft.as_deref()?).cloned(), ..draft.origin()? })
 }
 
 fn base_version(draft: &DraftUpload) -> Option<&Fingerprint> {
@@ -96,7 +101,7 @@ pub async fn link_blocks(
     let append =
         Arc::new(ResolvedFile { complete: true, fingerprint, length, draft: None, ..ResolvedFile::clone(&file) });
     let origin = append.origin().ok_or_else(refused)?;
-    let base_origin = Origin { fingerprint: base_version(upload).cloned(), ..origin.clone() };
+    let base_origin = base_origin(&file).ok_or_else(refused)?;
     writes.resolver.record_successor(base.container, Arc::clone(&append));
     for source in writes.store.blocks_of(base.container) {
         if let Some(block) = draft.block(source.index()).filter(|_| !is_cached) {

@@ -228,7 +228,7 @@ fn target_of(file: &ResolvedFile) -> Result<(Key, DraftUpload), WorkerError> {
 /// Checks that the caller may read the source. Bypasses the cache of lookups, in which a renamed file has its old key.
 async fn resolve_source(writes: &Writes, caller: &Principal, file: i64) -> Result<Arc<ResolvedFile>, WorkerError> {
     let container = container_of(file)?;
-    let resolved = writes.resolver.refresh(caller, container).await;
+    let resolved = writes.resolver.refresh(caller, container, None).await;
     resolved.map_err(|error| if error.kind() == ErrorKind::NotFound { superseded(container) } else { error })
 }
 

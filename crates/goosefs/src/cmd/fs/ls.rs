@@ -213,6 +213,7 @@ pub mod tests {
         let block = container.block(0).expect("a small index");
         FileStatus {
             file: container.file(),
+            issuer: None,
             path: GfsPath::parse(path).expect("a path"),
             ufs_path: format!("s3://bucket{path}"),
             length,

@@ -158,7 +158,7 @@ fn changed(change: Change) -> Inputs {
     };
     let mut inputs = Inputs {
         status: Status { spot, mount: Arc::new(mount), write_type: None },
-        context: InfoContext { hides_store: false, is_rate_limited: false },
+        context: InfoContext { hides_store: false, is_rate_limited: false, issuer: None },
         numbers: InodeNumbers { own: 3, parent: 2 },
         lists_blocks: false,
         stable_for_ms: 0,

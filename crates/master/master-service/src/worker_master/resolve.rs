@@ -15,6 +15,7 @@ use proto::internal::{
     UploadOptions, UploadedObject,
 };
 use std::time::Duration;
+use types::history::Issuer;
 use types::{Attempt, ContainerId, MountId, PersistenceState, Principal, Proof, ReadPolicy, Right};
 
 /// Number and interval of the checks with which a reader's report waits for a sealed draft to be committed.
@@ -349,6 +350,7 @@ pub(crate) fn describe(shared: &Shared, status: &FileStatus, file: &File, access
         directory: resolved.path.parent().map(|parent| parent.as_str().to_owned()).unwrap_or_default(),
         preview: Default::default(),
         leadership: Some(shared.leadership_id()),
+        issuer: Issuer::to_wire(shared.issuer_of(resolved.inode.container)),
     }
 }
 

@@ -239,8 +239,8 @@ fn each_leadership_records_the_first_container_that_it_issues() {
         world.run(Op::BeginLeadership(BeginLeadership { id })).outcome.unwrap();
         // The test world reserves ids for every entry, and this one issues none of them.
         expected.push(types::history::Leadership { id, first: world.namespace.counters().next_container });
-        assert_eq!(world.namespace.leadership(), id);
+        assert_eq!(world.namespace.leaderships().last().map(|newest| newest.id), Some(id));
     }
     assert_eq!(leaderships(&world.store).unwrap(), expected);
-    assert_eq!(Namespace::open(&world.store).unwrap().leadership(), 3);
+    assert_eq!(Namespace::open(&world.store).unwrap().leaderships(), world.namespace.leaderships());
 }

@@ -1,15 +1,14 @@
 //! Removes the blocks of another history from a directory, durably.
 //!
-//! A block that may exist nowhere else moves to a container that no history issues. The masters quarantine it there.
+//! A block that may exist nowhere else is set aside instead.
 
 use crate::block_store::disk::DISK_TIMEOUT;
-use crate::block_store::layout::{BlockCopy, Dir, FileKind, SHARDS, parse_name, write_atomically};
-use crate::block_store::scan::{self, ScannedBlock};
+use crate::block_store::layout::{BlockCopy, Dir, FileKind, SHARDS, parse_name};
+use crate::block_store::scan;
 use crate::block_store::sidecar::{SIDECAR_BYTES_MAX, Sidecar};
 use crate::block_store::{Inner, pack};
 use crate::error::WorkerError;
 use crate::metrics::namespaces::RemovalCause;
-use durable::Durability;
 use std::collections::BTreeSet;
 use std::io::ErrorKind as IoKind;
 use std::ops::Range;
@@ -18,12 +17,15 @@ use std::sync::Arc;
 use tier::Class;
 use tokio::time::timeout;
 use tracing::warn;
-use types::history::{Leadership, set_aside_container};
+use types::history::{Issuer, Leadership};
 use types::{BlockId, ContainerId, DirIndex};
 
 /// The verdict on one directory.
 pub(super) struct Distrust {
+    /// The lowest container that the directory's list discredits.
     pub from: ContainerId,
+    /// The blocks that their own issuer discredits.
+    pub foreign: Arc<BTreeSet<BlockId>>,
     pub quarantined: Vec<Range<ContainerId>>,
     /// The history to which the directory's blocks belong.
     pub list: Vec<Leadership>,
@@ -32,12 +34,14 @@ pub(super) struct Distrust {
 impl Distrust {
     fn covers(&self, block: BlockId) -> bool {
         let container = block.container();
-        container >= self.from && !self.quarantined.iter().any(|range| range.contains(&container))
+        (container >= self.from || self.foreign.contains(&block))
+            && !self.quarantined.iter().any(|range| range.contains(&container))
     }
 
     /// Returns a block that precedes all distrusted ones.
     fn lower_bound(&self) -> Option<BlockId> {
-        ContainerId(self.from.0.checked_sub(1)?).block(0)
+        let lowest = self.foreign.first().map_or(self.from, |block| block.container().min(self.from));
+        ContainerId(lowest.0.checked_sub(1)?).block(0)
     }
 }
 
@@ -52,7 +56,7 @@ impl Inner {
             return Ok(0);
         }
         let directory = self.dir(dir);
-        warn!(dir = %directory.root.display(), blocks, from = %distrust.from, "the masters continue from an older state; \
+        warn!(dir = %directory.root.display(), blocks, "the masters continue from an older state; \
             dropping the cached blocks of files that they have lost, and quarantining those that exist nowhere else");
         // A running maintenance step may still write the sidecar or the index entry of a forgotten block.
         let hangs = |_| WorkerError::Hangs { path: directory.root.clone(), seconds: DISK_TIMEOUT.as_secs() };
@@ -62,8 +66,10 @@ impl Inner {
                 move |inner: &Inner, dir: &Dir, distrust: &Distrust| inner.distrusted_copies(dir, shard, distrust);
             let copies = self.purge_step(dir, &distrust, list).await?;
             for copy in copies.iter().copied() {
-                self.purge_step(dir, &distrust, move |inner, dir, distrust| inner.purge_copy(dir, copy, distrust))
-                    .await?;
+                self.purge_step(dir, &distrust, move |inner, dir, distrust| {
+                    inner.purge_copy(dir, copy, &distrust.list)
+                })
+                .await?;
             }
             if !copies.is_empty() {
                 self.purge_step(dir, &distrust, move |inner, dir, _| inner.sync_names(&dir.shard(shard))).await?;
@@ -126,12 +132,20 @@ impl Inner {
         Ok(distrusted.map(|(copy, _)| copy).collect())
     }
 
-    /// Deletes the files of a copy, or sets it aside if no store has its data. Blocking.
-    fn purge_copy(&self, dir: &Dir, copy: BlockCopy, distrust: &Distrust) -> Result<(), WorkerError> {
+    /// Disposes of a copy whose id a block of another history has taken at the start. Blocking.
+    pub(in crate::block_store) fn displace(&self, dir: &Dir, copy: BlockCopy) {
+        if let Err(error) = self.purge_copy(dir, copy, &[]) {
+            warn!(block = %copy.block, error = %error.sentence(), "skipping a second file's block until the next start");
+        }
+    }
+
+    /// Deletes the files of a copy, or sets it aside if no store has its data. `list` is the directory's. Blocking.
+    fn purge_copy(&self, dir: &Dir, copy: BlockCopy, list: &[Leadership]) -> Result<(), WorkerError> {
         let meta = dir.meta(copy);
         match self.io.read(&meta, SIDECAR_BYTES_MAX).map(|bytes| Sidecar::decode(&bytes)) {
             Ok(Ok(sidecar)) if sidecar.class != Class::Evictable && sidecar.origin.is_none() => {
-                self.set_aside(dir, copy, sidecar, distrust)?;
+                let issuer = sidecar.issuer.or_else(|| Issuer::of(copy.block.container(), list));
+                self.set_aside(dir, copy, Sidecar { issuer, ..sidecar })?;
             }
             Ok(Ok(_)) => {}
             Ok(Err(why)) => {
@@ -147,34 +161,7 @@ impl Inner {
         Ok(())
     }
 
-    /// Gives a copy's data a new id. At any crash, the data has a sidecar under the id that it has then. Blocking.
-    fn set_aside(&self, dir: &Dir, copy: BlockCopy, sidecar: Sidecar, distrust: &Distrust) -> Result<(), WorkerError> {
-        let candidate = |attempt| set_aside_container(&distrust.list, copy.block.container(), attempt);
-        let mut candidates = (0..u64::MAX).filter_map(|attempt| candidate(attempt).block(copy.block.index()));
-        let is_usable = |block: &BlockId| self.blocks.get(*block).is_none_or(|stored| stored.serial == copy.serial);
-        let block = candidates.find(is_usable).expect("a worker has fewer blocks");
-        // A power failure between the two syncs below can leave the data under both names.
-        if self.blocks.get(block).is_some() {
-            return Ok(());
-        }
-        let moved = BlockCopy { block, serial: copy.serial };
-        let sidecar = Sidecar { block, class: Class::Unpersisted, ..sidecar };
-        write_atomically(self.io.as_ref(), &dir.meta(moved), &sidecar.encode(), Durability::Full)?;
-        let data = dir.data(moved);
-        self.io.rename(&dir.data(copy), &data).map_err(|error| WorkerError::disk("rename into place", &data, error))?;
-        self.sync_names(&dir.shard_of(block))?;
-        self.sync_names(&dir.shard_of(copy.block))?;
-        let namespace = self.metrics.spaces.index_of(sidecar.mount);
-        let mut state = self.state.lock();
-        // The directory may have been abandoned while its disk was slow.
-        if state.tiers.directory(dir.index).is_some_and(|directory| !directory.is_lost()) {
-            state.adopt(dir, ScannedBlock::new(moved, &sidecar), namespace);
-            state.changed.insert(block);
-        }
-        Ok(())
-    }
-
-    fn sync_names(&self, directory: &Path) -> Result<(), WorkerError> {
+    pub(super) fn sync_names(&self, directory: &Path) -> Result<(), WorkerError> {
         match self.io.sync_dir(directory) {
             Err(error) if error.kind() == IoKind::NotFound => Ok(()),
             synced => synced.map_err(|error| WorkerError::disk("sync", directory, error)),

@@ -7,7 +7,7 @@ use super::{PACKED_BYTES_MAX, PackId, SLOTS_MAX, Slot};
 use crate::block_store::io::BlockIo;
 use crate::block_store::layout::{BlockCopy, Dir, parse_pack_name};
 use crate::block_store::scan::{Scan, ScannedBlock, sweep};
-use crate::block_store::sidecar::{Reader, class_of, flags_of};
+use crate::block_store::sidecar::{Marks, Reader, class_of, flags_of};
 use crate::error::WorkerError;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind as IoKind;
@@ -42,7 +42,8 @@ pub fn encode(block: &ScannedBlock, slot: Slot) -> Entry {
     out.extend(slot.data_bytes.to_le_bytes());
     out.extend(slot.sidecar_bytes.to_le_bytes());
     out.extend(flags_of(block.class).to_le_bytes());
-    out.extend(u64::from(block.is_extra).to_le_bytes());
+    out.extend(Marks { is_extra: block.is_extra, issuer: block.issuer }.encode());
+    out.extend([0; 4]);
     out.extend(crc32c::crc32c(&out).to_le_bytes());
     out.try_into().expect("the fields fill an entry")
 }
@@ -66,12 +67,12 @@ fn decode(entry: &Entry, pack: PackId, number: u16) -> Result<ScannedBlock, Stri
     let data_bytes = u32::from_le_bytes(reader.array()?);
     let sidecar_bytes = u16::from_le_bytes(reader.array()?);
     let class = class_of(u16::from_le_bytes(reader.array()?))?;
-    let is_extra = u64::from_le_bytes(reader.array()?) & 1 == 1;
+    let Marks { is_extra, issuer } = Marks::decode(reader.array()?);
     if u64::from(data_bytes) > PACKED_BYTES_MAX || !(1..=u64::from(data_bytes)).contains(&resident_bytes) {
         return Err("its length is invalid".into());
     }
     let slot = Some(Slot { pack, number, offset, data_bytes, sidecar_bytes });
-    Ok(ScannedBlock { copy, mount, class, is_extra, is_packable: false, resident_bytes, slot })
+    Ok(ScannedBlock { copy, issuer, mount, class, is_extra, is_packable: false, resident_bytes, slot })
 }
 
 /// Adds the packs of `dir` and their blocks to `result`, and deletes packs without blocks. Costs one read per pack.
@@ -181,6 +182,7 @@ mod tests {
 
     fn sample() -> ScannedBlock {
         ScannedBlock {
+            issuer: None,
             copy: BlockCopy { block: ContainerId(1).block(2).expect("small"), serial: 3 },
             mount: MountId(4),
             class: Class::Pinned,

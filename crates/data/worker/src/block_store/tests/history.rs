@@ -29,7 +29,12 @@ fn first_block(container: u64) -> BlockId {
 async fn judge(store: &BlockStore, leader: Vec<Leadership>) {
     let lists = store.leadership_lists().into_iter();
     let distrusted_from = lists.filter_map(|list| distrusted_from(&list, &leader, NEXT).map(|from| (list, from)));
-    let verdict = Verdict { distrusted_from: distrusted_from.collect(), newest: leader, quarantined: vec![SET_ASIDE] };
+    let verdict = Verdict {
+        distrusted_from: distrusted_from.collect(),
+        newest: leader,
+        next: NEXT,
+        quarantined: vec![SET_ASIDE],
+    };
     store.apply_verdict(verdict).await;
     store.check_invariants();
 }
@@ -113,6 +118,67 @@ async fn a_purge_that_fails_at_any_step_is_finished_after_the_next_start() {
             judge(&store, put_back()).await;
             assert_eq!(served(&store), OLDER, "{on:?} {skip}");
             assert_eq!(set_aside(&store).await, [pattern(LOST[2], SMALL)], "{on:?} {skip}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn blocks_of_another_history_are_recognised_without_the_list() {
+    let io = MemoryIo::default();
+    drop(filled(&io).await);
+    let io = io.kill();
+    io.paths()
+        .iter()
+        .filter(|path| path.extension().is_some_and(|it| it == "tmp"))
+        .for_each(|path| io.remove(path).expect("memory"));
+
+    let store = open(&io, 64 * MIB);
+    assert_eq!(store.leadership_lists(), [Vec::new()].into());
+    judge(&store, put_back()).await;
+    assert_eq!(served(&store), OLDER);
+    assert_eq!(set_aside(&store).await, [pattern(LOST[2], SMALL)]);
+}
+
+#[tokio::test]
+async fn an_only_copy_survives_an_archive_with_another_block_of_its_id() {
+    let archived = MemoryIo::default();
+    drop(filled(&archived).await);
+    let io = archived.kill();
+    let store = open(&io, 64 * MIB);
+    judge(&store, put_back()).await;
+    store.reports().iter().for_each(|report| _ = store.free(report.block.container()));
+    let block = first_block(LOST[2]);
+    put(&store, block, Class::Unpersisted, &pattern(0, SMALL)).await.expect("the id is unused");
+    store.run_maintenance().await;
+    let io = io.kill();
+    for path in archived.paths().iter().filter(|path| path.extension().is_some_and(|it| it == "data" || it == "meta")) {
+        let bytes = archived.read(path, u64::MAX).expect("memory");
+        io.create(path).and_then(|file| file.write_at(&bytes, 0)).expect("memory");
+    }
+
+    let store = open(&io, 64 * MIB);
+    judge(&store, leaderships(&[(1, 10), (3, 30)])).await;
+    assert_eq!(get(&store, block).await.expect("readable"), Some(pattern(LOST[2], SMALL)));
+    assert_eq!(set_aside(&store).await, [pattern(0, SMALL)]);
+}
+
+#[tokio::test]
+async fn a_return_that_fails_at_any_step_is_finished_after_the_next_start() {
+    let right = || leaderships(&[(1, 10), (3, 30)]);
+    for on in [FaultTarget::Read, FaultTarget::Create, FaultTarget::Write, FaultTarget::Sync, FaultTarget::Rename] {
+        for skip in 0..10 {
+            let io = MemoryIo::default();
+            let store = filled(&io).await;
+            judge(&store, put_back()).await;
+            sync_all(&io);
+            io.fail(Fault { on, path: String::new(), skip, times: u64::MAX, errno: 5 });
+            judge(&store, right()).await;
+            io.heal();
+
+            let store = open(&io.crash(), 64 * MIB);
+            judge(&store, right()).await;
+            let returned = get(&store, first_block(LOST[2])).await.expect("readable");
+            assert_eq!(returned, Some(pattern(LOST[2], SMALL)), "{on:?} {skip}");
         }
     }
 }

@@ -100,19 +100,23 @@ impl Resolver {
 
     async fn judge(&self, guard: OwnedMutexGuard<()>) -> Result<(), WorkerError> {
         let store = self.history.store.clone();
-        let lists = store.leadership_lists();
+        // A directory without a list is trusted up to the next container, so this one asks for that.
+        let lists: Vec<_> = store.leadership_lists().into_iter().chain([Vec::new()]).collect();
         let message = JudgeHistoryRequest { lists: lists.iter().map(|list| leadership::to_wire(list)).collect() };
         let call =
             self.link.call(VERB, &message, |mut client, request| async move { client.judge_history(request).await });
-        let response = match call.await {
+        let mut response = match call.await {
             // The leader is of an earlier release.
             Err(error) if error.kind() == ErrorKind::Unimplemented => return Ok(()),
             response => response?,
         };
+        let next = response.judgements.pop().and_then(|judgement| judgement.distrusted_from);
+        let next = next.ok_or_else(|| WorkerError::Bug("the leader has not judged the empty list".to_owned()))?;
         let judged = lists.into_iter().zip(response.judgements);
         let verdict = Verdict {
             distrusted_from: judged.filter_map(|(list, it)| Some((list, ContainerId(it.distrusted_from?)))).collect(),
             newest: leadership::from_wire(&response.newest.unwrap_or_default()),
+            next: ContainerId(next),
             quarantined: response.quarantined.iter().map(|it| ContainerId(it.from)..ContainerId(it.to)).collect(),
         };
         if let Some(from) = verdict.distrusted_from.values().min() {
