@@ -45,8 +45,11 @@ impl Vfs {
     }
 
     async fn commit_early(self: Arc<Vfs>, handle: Arc<Handle>) {
+        let due_at = Instant::now();
         let mut content = handle.node.content.write().await;
-        let Some(dirty) = handle.node.dirty() else { return };
+        // A slow commit may have taken the due changes meanwhile. Committing the next write at once would give every
+        // later write a commit of its own.
+        let Some(dirty) = handle.node.dirty().filter(|dirty| dirty.since <= due_at) else { return };
         if content.edit().is_some_and(|edit| edit.may_commit_early(dirty.length))
             && Editor::of(&self, &handle, &mut content).commit_early().await.is_err()
         {
