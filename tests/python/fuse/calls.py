@@ -16,6 +16,9 @@ from pathlib import Path
 
 LIBC = ctypes.CDLL(None, use_errno=True)
 MS_SYNC = 4
+PR_SET_SECCOMP = 22
+PR_SET_NO_NEW_PRIVS = 38
+SECCOMP_MODE_FILTER = 2
 # struct flock: type, whence, start, length and pid.
 FLOCK = struct.Struct("hhqqi4x")
 FLOCK_MODES = {"shared": fcntl.LOCK_SH, "exclusive": fcntl.LOCK_EX, "free": fcntl.LOCK_UN}
@@ -42,6 +45,17 @@ def become(uid, gid, groups=()):
     os.setgroups(groups)
     os.setgid(gid)
     os.setuid(uid)
+
+
+def run_without(number, command, environment):
+    """Runs a command while a seccomp filter answers one system call with ENOSYS, and returns its exit status."""
+    load_number, jump_if_equal, answer, with_errno, allow = 0x20, 0x15, 0x06, 0x50000, 0x7FFF0000
+    steps = [(load_number, 0, 0, 0), (jump_if_equal, 0, 1, number), (answer, 0, 0, with_errno | errno.ENOSYS)]
+    steps.append((answer, 0, 0, allow))
+    program = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *step) for step in steps))
+    libc("prctl", PR_SET_NO_NEW_PRIVS, *map(ctypes.c_long, [1, 0, 0, 0]))
+    libc("prctl", PR_SET_SECCOMP, SECCOMP_MODE_FILTER, struct.pack("HP", len(steps), ctypes.addressof(program)))
+    return os.spawnvpe(os.P_WAIT, command[0], command, environment)
 
 
 def handle(number):
@@ -217,17 +231,25 @@ def increment_record(name, offset, times):
     os.close(fd)
 
 
-def append_lines(name, lines, sync_every=None):
+def append_lines(name, lines, sync_every=None, mode="ab"):
     """Appends each line with one write. Reopens the file for each, unless `sync_every` is a number of lines."""
     if sync_every is None:
         for line in lines:
-            write_file(name, line, "ab")
+            write_file(name, line, mode)
         return
-    with open(name, "ab", buffering=0) as file:
+    with open(name, mode, buffering=0) as file:
         for number, line in enumerate(lines, 1):
             assert file.write(line) == len(line)
             if number % sync_every == 0:
                 os.fsync(file)
+
+
+def follow(fd, length):
+    """Reads a growing file until it has returned `length` bytes."""
+    data = bytearray()
+    while len(data) < length:
+        data += os.read(fd, 1 << 16)
+    return bytes(data)
 
 
 def sql(name, script, times=1):

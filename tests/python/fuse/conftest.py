@@ -37,6 +37,16 @@ APPEND = UPDATE | os.O_APPEND
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 
 
+def needs_linux(major, minor, ability):
+    """Marks a test of a guarantee that older kernels lack, according to the manual's table of kernels."""
+    running = tuple(map(int, re.findall(r"\d+", os.uname().release)[:2]))
+    return pytest.mark.skipif(running < (major, minor), reason=f"Linux before {major}.{minor} cannot {ability}")
+
+
+needs_expiry = needs_linux(6, 2, "expire a name")
+needs_resend = needs_linux(6, 9, "resend a request")
+
+
 def content(size, seed=0):
     return random.Random(seed).randbytes(size)
 
@@ -121,6 +131,12 @@ def start_scratch(shared, start_mount):
 @pytest.fixture
 def scratch(start_scratch):
     return start_scratch()
+
+
+@pytest.fixture
+def scratch_store(shared, scratch):
+    """The local directory that stores the files of `scratch`."""
+    return shared.directory / "ufs" / scratch.root.lstrip("/")
 
 
 @pytest.fixture

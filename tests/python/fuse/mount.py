@@ -58,6 +58,7 @@ class Mount:
         [self.port] = free_ports(1)
         web = f"goosefs.fuse.web.enabled=true,goosefs.fuse.web.bind.host=127.0.0.1,goosefs.fuse.web.port={self.port}"
         self.binary = cluster.binary
+        self.root = root
         self._environment = clean_environment() | {"GOOSEFS_HOME": str(self.home), "GOOSEFS_CONFIG_FILE": str(site)}
         self._command = ["bash", "-c", WITH_WATCHDOG, "bash", str(lifetime), self.binary, "fuse", "mount"]
         self._command += ["--foreground", "-o", web, "-o", options, self.path, f"gfs://{cluster.address}{root}"]
@@ -134,6 +135,9 @@ class Mount:
             self.cli("restart", self._mount_point)
         else:
             os.kill(old, {"kill": signal.SIGKILL, "terminate": signal.SIGTERM}[how])
+        if how == "kill":
+            # Before Linux 6.9, a request that the dying daemon has taken fails.
+            eventually(lambda: not os.path.exists(f"/proc/{old}"), what="the end of the daemon")
         eventually(lambda: self.pid != old, what="a new daemon")
 
     def spawn(self, *arguments, binary=None):

@@ -17,6 +17,17 @@ from s3.gateway import Endpoint, local_port
 pytestmark = pytest.mark.shared_cluster
 
 
+@needs_root
+@pytest.mark.not_about_open
+def test_redirected_output_stores_no_empty_object_first_if_fdinfo_has_no_inode(mount, bucket, proxy, tmp_path):
+    # Linux before 5.14 shows only these lines.
+    (tmp_path / "1").write_text("pos:\t0\nflags:\t0100001\nmnt_id:\t30\n")
+    if not mount.sh('mount --bind "$1" /proc/$$/fdinfo || exit 0; echo data >f; echo done', tmp_path):
+        pytest.skip("this kernel does not allow a mount over fdinfo")
+    eventually(lambda: bucket.contents() == {"f": b"data\n"})
+    assert len(proxy.requests("PutObject")) == 1
+
+
 @pytest.mark.not_about_open
 def test_close_and_fsync_upload_the_file(mount, bucket, proxy):
     with open(mount / "f", "wb", buffering=0) as file:

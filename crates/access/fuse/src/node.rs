@@ -61,6 +61,8 @@ pub(crate) struct State {
     pub is_shared: bool,
     /// When a commit on behalf of a reader last failed.
     pub follower_commit_failed: Option<Instant>,
+    /// When the latest write arrived, if it may be the first part of an append that the kernel has split.
+    pub split_append: Option<Instant>,
     /// Pages of a mapping were refused since the last commit, and that has been reported.
     pub has_lost_pages: bool,
     /// The generation whose headers and tags the latest `open` for writing has read from the store.
@@ -80,6 +82,8 @@ pub(crate) struct State {
     pub announced_length: u64,
     /// The kernel may have cached pages of other content, so the next `open` must drop them.
     pub has_stale_pages: bool,
+    /// The kernel has no valid page at or after this offset, which is a multiple of the page size.
+    pub cached_end: u64,
     pub opener: Option<Opener>,
     /// When the file was last opened for reading.
     pub opened: Option<Instant>,
@@ -147,6 +151,7 @@ impl Node {
             is_editing: false,
             is_shared: false,
             follower_commit_failed: None,
+            split_append: None,
             has_lost_pages: false,
             headers_read_at_open: None,
             handles: 0,
@@ -158,6 +163,7 @@ impl Node {
             announced: None,
             announced_length,
             has_stale_pages: false,
+            cached_end: 0,
             opener: None,
             opened: None,
             backing_id: None,

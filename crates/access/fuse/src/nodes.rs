@@ -128,7 +128,7 @@ impl Nodes {
         let parent = old.as_ref().map_or(INodeNo::ROOT, |old| old.node.state.lock().parent);
         let node = Node::new(id, parent, entry.clone(), requested);
         table.insert(node.clone(), old.map_or(0, |old| old.lookups));
-        node.state.lock().has_stale_pages = true;
+        mark_pages_unknown(&node);
         node
     }
 
@@ -249,11 +249,20 @@ impl Table {
     }
 
     fn insert(&mut self, node: Arc<Node>, lookups: u64) {
-        node.state.lock().has_stale_pages = self.is_restarted;
+        if self.is_restarted {
+            mark_pages_unknown(&node);
+        }
         let bytes = estimate_bytes(&node.entry());
         self.bytes += bytes;
         self.slots.insert(node.id, Slot { node, lookups, used: Instant::now(), bytes });
     }
+}
+
+/// Notes that the kernel may have any pages under the id of a new node.
+fn mark_pages_unknown(node: &Node) {
+    let mut state = node.state.lock();
+    state.has_stale_pages = true;
+    state.cached_end = u64::MAX;
 }
 
 /// Estimates the memory of a node, with its share of the table.

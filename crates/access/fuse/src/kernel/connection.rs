@@ -10,6 +10,7 @@ use fuser::{BackingId, INodeNo, InitFlags, Notifier, Session};
 use std::fs::File;
 use std::io::{self, Write};
 use std::mem::ManuallyDrop;
+use std::ops::Range;
 use std::os::fd::{AsFd, AsRawFd, FromRawFd, OwnedFd};
 use std::sync::{Arc, OnceLock};
 use tokio::task::{JoinHandle, spawn_blocking};
@@ -99,8 +100,16 @@ impl Connection {
 
     /// Drops a node's pages, after writing those that a mapping has changed. It waits for requests on those pages.
     pub fn invalidate_pages(&self, id: INodeNo) -> JoinHandle<()> {
+        self.invalidate_range(id, 0..u64::MAX)
+    }
+
+    /// Like [`Connection::invalidate_pages`], for the pages that overlap a range of bytes, which must not be empty.
+    pub fn invalidate_range(&self, id: INodeNo, range: Range<u64>) -> JoinHandle<()> {
         let notifier = self.notifier.clone();
-        spawn_blocking(move || drop(notifier.wait().inval_inode(id, 0, 0)))
+        let start = range.start.cast_signed();
+        // A length of 0 reaches to the end of the file.
+        let length = i64::try_from(range.end).map_or(0, |end| end - start);
+        spawn_blocking(move || drop(notifier.wait().inval_inode(id, start, length)))
     }
 
     /// Puts data into the page cache, and raises the file's length to its end. It waits for requests on those pages.

@@ -203,12 +203,11 @@ impl Filesystem for Kernel {
         handle: FileHandle,
         offset: u64,
         size: u32,
-        flags: OpenFlags,
-        _: Option<LockOwner>,
+        _: OpenFlags,
+        owner: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        let is_direct = self.vfs.config.options.direct_io || flags.0 & libc::O_DIRECT != 0;
-        self.serve_read(request, ReadRequest { handle, offset, size: size.into(), is_direct }, reply);
+        self.serve_read(request, ReadRequest { handle, offset, size: size.into(), is_direct: is_direct(owner) }, reply);
     }
 
     fn write(
@@ -220,7 +219,7 @@ impl Filesystem for Kernel {
         data: &[u8],
         write_flags: WriteFlags,
         flags: OpenFlags,
-        _: Option<LockOwner>,
+        owner: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
         // Blocking this thread leaves the data of further writes in the kernel.
@@ -228,19 +227,19 @@ impl Filesystem for Kernel {
         let is_writeback = write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
         let appends = flags.0 & libc::O_APPEND != 0 && !is_writeback;
         // The kernel sends no `fsync` after a direct write.
-        let options = &self.vfs.config.options;
-        let syncs = (appends || options.direct_io) && flags.0 & libc::O_DSYNC != 0;
+        let is_direct = is_direct(owner);
+        let syncs = is_direct && flags.0 & libc::O_DSYNC != 0;
         let kind = if is_writeback {
-            WriteKind::Writeback(offset)
+            WriteKind::Writeback
         } else if appends {
             WriteKind::Append
         } else {
-            WriteKind::At(offset)
+            WriteKind::At
         };
         let data = data.to_vec();
         self.serve(request, "write", reply, |vfs, caller| async move {
             let _memory = memory;
-            vfs.write(caller, handle, kind, &data).await.inspect_err(|errno| {
+            vfs.write(caller, handle, kind, offset, is_direct, &data).await.inspect_err(|errno| {
                 if is_writeback {
                     vfs.report_lost_pages(handle, *errno);
                 }
@@ -423,6 +422,13 @@ impl Filesystem for Kernel {
     ) {
         reply.error(Errno::ENOTTY);
     }
+}
+
+/// Returns whether a read or a write bypasses the page cache. The kernel names a lock owner only in such requests.
+///
+/// The flags would not tell: `F_SETFL` changes `O_APPEND`, but not the handle's direct I/O.
+fn is_direct(owner: Option<LockOwner>) -> bool {
+    owner.is_some()
 }
 
 fn lock(kind: LockKind, owner: LockOwner, range: RangeInclusive<u64>, mode: LockType, pid: u32) -> Lock {

@@ -9,6 +9,7 @@ use fuser::{Errno, INodeNo, InitFlags};
 use parking_lot::Mutex;
 use std::collections::{HashSet, VecDeque};
 use std::hash::{BuildHasher, RandomState};
+use std::ops::Range;
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
@@ -88,12 +89,50 @@ impl OpenPredictor {
     }
 }
 
+/// Notes that a read or a write through the page cache fills the pages that lie wholly in `range`.
+pub(super) fn note_cached(node: &Node, range: Range<u64>) {
+    let end = page_start(range.end);
+    if range.start < end && page_start(end - 1) >= range.start {
+        let mut state = node.state.lock();
+        state.cached_end = state.cached_end.max(end);
+    }
+}
+
+/// Returns whether `range` starts inside a page and fills the rest of it. The page cache ends a request there if it
+/// lacks that page, and sends the remaining bytes of the `write` separately.
+pub(super) fn completes_a_page(range: Range<u64>) -> bool {
+    let start = page_start(range.start);
+    range.start > start && page_start(range.end) == range.end && page_start(range.end - 1) == start
+}
+
+fn page_start(offset: u64) -> u64 {
+    offset - offset % rustix::param::page_size() as u64
+}
+
 impl Vfs {
     /// Makes the kernel drop a node's pages and attributes. It does not wait, so the caller may hold the content.
     pub fn discard_pages(&self, node: &Node) -> JoinHandle<()> {
         node.state.lock().has_stale_pages = true;
         self.kernel.invalidate_attributes(node.id);
         self.kernel.invalidate_pages(node.id)
+    }
+
+    /// Makes the kernel drop the pages that overlap `range`, if it may have any, and waits up to `limit` for that.
+    ///
+    /// The caller must not hold the content, because a read of one of these pages keeps it locked.
+    pub(super) async fn drop_cached(&self, node: &Node, range: Range<u64>, limit: Duration) {
+        let start = page_start(range.start);
+        let end = {
+            let mut state = node.state.lock();
+            let end = range.end.min(state.cached_end);
+            if end == state.cached_end {
+                state.cached_end = end.min(start);
+            }
+            end
+        };
+        if start < end {
+            timeout(limit, self.kernel.invalidate_range(node.id, start..end)).await.ok();
+        }
     }
 
     /// Makes the kernel ask again about recently used names, because a new lock may protect other files than `locked`.

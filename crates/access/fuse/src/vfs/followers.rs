@@ -6,13 +6,31 @@
 use super::Vfs;
 use crate::edit::{Edit, Editor};
 use crate::handle::Handle;
-use crate::node::Content;
+use crate::node::{Content, Node};
 use crate::process::Caller;
 use std::ops::Range;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+use tokio::sync::RwLockWriteGuard;
+use tokio::time::sleep;
 
 /// Each commit makes the store copy the file, so a read commits a longer one only once it is known to be shared.
 const UNSHARED_BYTES_MAX: u64 = 64 << 20;
+/// How long a commit waits for the rest of an append, which may have none.
+const SPLIT_APPEND_WAIT: Duration = Duration::from_secs(1);
+const SPLIT_APPEND_POLL: Duration = Duration::from_millis(2);
+
+/// Locks the content for a commit that no writer has asked for. Between the parts of an append, such a commit would let
+/// another host's data into the middle of a line.
+pub(super) async fn lock_between_appends(node: &Node) -> RwLockWriteGuard<'_, Content> {
+    loop {
+        let content = node.content.write().await;
+        if node.state.lock().split_append.is_none_or(|arrived| arrived.elapsed() >= SPLIT_APPEND_WAIT) {
+            return content;
+        }
+        drop(content);
+        sleep(SPLIT_APPEND_POLL).await;
+    }
+}
 
 impl Vfs {
     /// Returns whether a read of `range` should commit the file's appends first.

@@ -1,6 +1,7 @@
 //! Background work for handles that stay open.
 
 use super::Vfs;
+use super::followers::lock_between_appends;
 use crate::edit::Editor;
 use crate::handle::Handle;
 use client::resumable::policy::commit_delay;
@@ -46,7 +47,7 @@ impl Vfs {
 
     async fn commit_early(self: Arc<Vfs>, handle: Arc<Handle>) {
         let due_at = Instant::now();
-        let mut content = handle.node.content.write().await;
+        let mut content = lock_between_appends(&handle.node).await;
         // A slow commit may have taken the due changes meanwhile. Committing the next write at once would give every
         // later write a commit of its own.
         let Some(dirty) = handle.node.dirty().filter(|dirty| dirty.since <= due_at) else { return };

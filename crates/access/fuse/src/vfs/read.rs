@@ -1,6 +1,8 @@
 //! `read`: from the spool, the read-ahead stream or a positioned read.
 
 use super::Vfs;
+use super::cache::note_cached;
+use super::followers::lock_between_appends;
 use crate::budget::{CHUNK_BYTES, Reservation, length_of, to_usize};
 use crate::edit::Editor;
 use crate::error::{Result, inode_errno};
@@ -47,6 +49,9 @@ impl Vfs {
         let handle = self.handles.get(handle)?;
         self.note_use(&handle);
         handle.has_read.store(true, Relaxed);
+        if !is_direct {
+            note_cached(&handle.node, offset..offset + size);
+        }
         self.check_integrity(&handle)?;
         self.check_file_locks(&handle).await?;
         // With direct I/O, the kernel does not ask for the length.
@@ -125,7 +130,7 @@ impl Vfs {
             return Ok(content);
         }
         drop(content);
-        let mut content = node.content.write().await;
+        let mut content = lock_between_appends(node).await;
         if let Some(writer) = self.handles.writers(node).pop() {
             if content.edit().is_some_and(|edit| edit.is_unreadable(&range)) {
                 Box::pin(Editor::of(self, &writer, &mut content).end_stream()).await?;

@@ -1,6 +1,6 @@
 //! `write`, `fallocate`, `truncate`, `flush` and `fsync`.
 
-use super::cache::INVALIDATION_WAIT;
+use super::cache::{INVALIDATION_WAIT, completes_a_page, note_cached};
 use super::{Actor, Vfs};
 use crate::budget::length_of;
 use crate::edit::{Edit, Editor, MountHost};
@@ -10,44 +10,114 @@ use crate::node::{Content, Node};
 use crate::process::Caller;
 use fuser::{Errno, FileHandle};
 use std::fs;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 use tokio::time::timeout;
 use types::Right;
 
+/// How long a direct write waits for the kernel to drop pages. The write has none of them locked, so this only ends a
+/// wait for a read that no thread is free to receive.
+const DIRECT_INVALIDATION_WAIT: Duration = Duration::from_secs(10);
+
 /// The place and the source of written data.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WriteKind {
-    At(u64),
+    /// At the request's offset.
+    At,
+    /// At the end of the file. The request's offset is the length that the kernel knows.
     Append,
-    /// Pages of a mapping, at this offset.
-    Writeback(u64),
+    /// Pages of a mapping.
+    Writeback,
 }
 
 impl Vfs {
-    pub async fn write(&self, caller: Caller, handle: FileHandle, kind: WriteKind, data: &[u8]) -> Result<()> {
+    /// Serves a write. If it `is_direct`, it has bypassed the page cache.
+    pub async fn write(
+        &self,
+        caller: Caller,
+        handle: FileHandle,
+        kind: WriteKind,
+        offset: u64,
+        is_direct: bool,
+        data: &[u8],
+    ) -> Result<()> {
         let handle = self.handles.get(handle)?;
-        let written = async {
-            self.check_file_locks(&handle).await?;
-            let mut content = handle.node.content.write().await;
-            let mut editor = self.editor(caller, &handle, &mut content)?;
-            // A mapping changes a committed file in place, even if it was opened with O_TRUNC. Otherwise ranks that all
-            // create one `numpy.memmap` would silently replace each other's parts.
-            if handle.open.overwrites && !matches!(kind, WriteKind::Writeback(_)) {
-                editor.overwrite();
-            }
-            match kind {
-                WriteKind::At(offset) | WriteKind::Writeback(offset) => editor.write(offset, data).await,
-                WriteKind::Append => editor.append(caller.request, data).await,
+        let node = &handle.node;
+        let written = offset..offset.saturating_add(length_of(data));
+        if !is_direct {
+            note_cached(node, written.clone());
+        } else if node.state.lock().writers > 1 {
+            // Another writer's mapping may have changed these pages. Their writeback would undo this write.
+            self.drop_cached(node, written.clone(), DIRECT_INVALIDATION_WAIT).await;
+        }
+        let length = match self.apply_write(caller, &handle, kind, offset, is_direct, data).await {
+            Ok(length) => length,
+            Err(errno) => {
+                // The kernel has put the refused bytes into its cache already.
+                timeout(INVALIDATION_WAIT, self.discard_pages(node)).await.ok();
+                return Err(errno);
             }
         };
-        let written = written.await;
-        match written {
-            Ok(()) => drop(self.metrics.written_bytes.inc_by(length_of(data))),
-            // The kernel has put the refused bytes into its cache already.
-            Err(_) => drop(timeout(INVALIDATION_WAIT, self.discard_pages(&handle.node)).await),
+        self.metrics.written_bytes.inc_by(length_of(data));
+        let is_append = kind == WriteKind::Append;
+        let changed =
+            if is_append { offset.min(length.saturating_sub(length_of(data)))..u64::MAX } else { written.clone() };
+        if is_direct {
+            // Linux before 6.6 keeps these pages, and later kernels keep those that were read during the write. The
+            // reply raises the length, which would reveal the zeros at the end of the last page.
+            self.drop_cached(node, changed, DIRECT_INVALIDATION_WAIT).await;
+        } else if is_append {
+            self.hide_cached_append(node, changed, written.end != length).await;
         }
-        written
+        Ok(())
+    }
+
+    /// Changes the content, and returns its new length.
+    async fn apply_write(
+        &self,
+        caller: Caller,
+        handle: &Handle,
+        kind: WriteKind,
+        offset: u64,
+        is_direct: bool,
+        data: &[u8],
+    ) -> Result<u64> {
+        self.check_file_locks(handle).await?;
+        let mut content = handle.node.content.write().await;
+        let mut editor = self.editor(caller, handle, &mut content)?;
+        // A mapping changes a committed file in place, even if it was opened with O_TRUNC. Otherwise ranks that all
+        // create one `numpy.memmap` would silently replace each other's parts.
+        if handle.open.overwrites && kind != WriteKind::Writeback {
+            editor.overwrite();
+        }
+        match kind {
+            WriteKind::At | WriteKind::Writeback => editor.write(offset, data).await?,
+            WriteKind::Append => editor.append(caller.request, data).await?,
+        }
+        let mut state = handle.node.state.lock();
+        let may_continue =
+            kind == WriteKind::Append && !is_direct && completes_a_page(offset..offset + length_of(data));
+        state.split_append = may_continue.then(Instant::now);
+        Ok(state.length())
+    }
+
+    /// Keeps readers from the kernel's copy of an append that went through the page cache: one after `F_SETFL`, or
+    /// one with `O_RDWR` before Linux 6.6. Its offset is not final, and is wrong already if it `is_misplaced`.
+    ///
+    /// The write keeps its last page locked if that page was not valid, so only pages that were filled are dropped. If
+    /// the kernel has evicted that page since, the wait runs out, and the reply unlocks the page.
+    async fn hide_cached_append(&self, node: &Node, changed: Range<u64>, is_misplaced: bool) {
+        let has_reader = {
+            let mut state = node.state.lock();
+            let has_reader = state.handles > state.writers;
+            state.has_stale_pages |= !has_reader && state.cached_end > changed.start;
+            has_reader
+        };
+        if has_reader || is_misplaced {
+            self.drop_cached(node, changed, INVALIDATION_WAIT).await;
+        }
     }
 
     /// Extends the file to `length`. An object store has no space to reserve.
@@ -160,7 +230,8 @@ impl Vfs {
 /// may see the mount at another path, and a `stat` would be a request to this daemon.
 fn is_standard_output(caller: Caller, node: &Node) -> bool {
     let has_name = |target: PathBuf| target.ends_with(node.path().file_name());
-    let has_inode = |info: String| info.contains(&format!("\nino:\t{}\n", node.id.0));
+    // Linux before 5.14 shows no inode number, so the name decides.
+    let has_inode = |info: String| !info.contains("\nino:") || info.contains(&format!("\nino:\t{}\n", node.id.0));
     fs::read_link(format!("/proc/{}/fd/1", caller.pid)).is_ok_and(has_name)
         && fs::read_to_string(format!("/proc/{}/fdinfo/1", caller.pid)).is_ok_and(has_inode)
 }
