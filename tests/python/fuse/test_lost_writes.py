@@ -8,7 +8,7 @@ import subprocess
 import pytest
 
 from conftest import eventually
-from fuse.account import COMMAND_SECONDS, Account
+from fuse.account import COMMAND_SECONDS, PIDFD_OPEN, Account
 from fuse.conftest import REWRITE, consistently, needs_root
 
 
@@ -66,6 +66,22 @@ def test_umount_counts_a_write_that_is_lost_after_the_unmount(user, uri, bucket,
         assert umount.wait(COMMAND_SECONDS) == 1
         assert f"lost writes at {mount.path}: 1" in umount.stderr.read()
     assert bucket.get("f") == b"from another writer"
+
+
+def test_umount_waits_for_the_last_upload_without_pidfd_open(user, uri, bucket, proxy, start_process):
+    mount = user.mount(uri)
+    writer, name = start_process(), str(mount / "f")
+    writer.map_file(name, is_writable=True)
+    writer.write_mapping(name, 0, b"new")
+    with proxy.hold("PutObject") as upload:
+        writer.unmap(name)
+        upload.wait()
+        writer.start("run_without", PIDFD_OPEN, ["goosefs", "umount", str(mount.path)], user.environment)
+        eventually(lambda: not os.path.ismount(mount.path))
+        assert not writer.is_done(1)
+    assert writer.result() == 0
+    assert mount.has_ended()
+    assert bucket.get("f") == b"new content"
 
 
 @pytest.mark.full

@@ -48,6 +48,7 @@ pub use keeper::Keeper;
 pub use mount_table::{Daemon, LostWrites, Mounted, mounts};
 pub use options::Options;
 pub use origin::Origin;
+pub use process::exits_within;
 pub use recent_lookups::CHANGE_COUNTER_VARIABLE;
 pub use statistics::{Latencies, Statistics};
 pub use supervisor::control::Watch;

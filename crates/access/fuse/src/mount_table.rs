@@ -2,15 +2,13 @@
 
 use crate::Error;
 use crate::origin::{ORIGIN_XATTR, Origin};
+use crate::process::exits_within;
 use crate::recovery::unsaved;
 use crate::statistics::{STATE_XATTR, STATISTICS_XATTR, Statistics};
 use crate::supervisor::control::{Watch, request_restart};
 use nix::errno::Errno;
 use nix::mount::{MntFlags, umount2};
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use prost::Message;
-use rustix::process::{Pid, PidfdFlags, pidfd_open};
-use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::mpsc;
@@ -103,8 +101,7 @@ impl Mounted {
     /// Returns `None` for another type of file system.
     fn from_entry(mount: HostMount) -> Option<Mounted> {
         let uid = mount.options.split(',').find_map(|option| option.strip_prefix("user_id=")?.parse().ok());
-        let is_goosefs = mount.fs_type.strip_prefix("fuse.") == Some(SUBTYPE);
-        is_goosefs.then_some(Mounted { mount_point: mount.mount_point, device: mount.device, uid })
+        is_goosefs(&mount).then_some(Mounted { mount_point: mount.mount_point, device: mount.device, uid })
     }
 
     /// Returns whether the user of this process has made the mount.
@@ -229,10 +226,9 @@ impl Mounted {
     pub fn unmount(&self, timeout: Duration) -> Result<(), Error> {
         let pid = match self.daemon() {
             Daemon::Exited => return self.force_unmount(),
-            Daemon::Running { pid, .. } => Pid::from_raw(self.supervisor().unwrap_or(pid)),
+            Daemon::Running { pid, .. } => Some(self.supervisor().unwrap_or(pid)),
             Daemon::Unknown => None,
         };
-        let process = pid.and_then(|pid| pidfd_open(pid, PidfdFlags::empty()).ok());
         let started = Instant::now();
         loop {
             match self.try_unmount(MntFlags::empty(), "-u") {
@@ -240,10 +236,9 @@ impl Mounted {
                 outcome => break outcome?,
             }
         }
-        if let Some(process) = process {
+        if let Some(pid) = pid {
             // Best effort: the daemon stays while the mount has a copy elsewhere, such as in a container.
-            let wait = PollTimeout::try_from(DAEMON_TIMEOUT).unwrap_or(PollTimeout::MAX);
-            let _ = poll(&mut [PollFd::new(process.as_fd(), PollFlags::POLLIN)], wait);
+            exits_within(pid, DAEMON_TIMEOUT);
         }
         Ok(())
     }
@@ -325,6 +320,10 @@ fn fusermount(flags: &str, mount_point: &Path) -> io::Result<()> {
         message if message.ends_with("busy") => Err(io::ErrorKind::ResourceBusy.into()),
         message => Err(io::Error::other(message)),
     }
+}
+
+pub(crate) fn is_goosefs(mount: &HostMount) -> bool {
+    mount.fs_type.strip_prefix("fuse.") == Some(SUBTYPE)
 }
 
 fn goosefs_mounts(table: &[u8]) -> Vec<Mounted> {

@@ -1,5 +1,6 @@
 //! What `/proc` says about a thread: its process, groups, signals and exit status.
 
+use nix::errno::Errno;
 use nix::unistd::{Pid, getpgid};
 use parking_lot::Mutex;
 use std::os::unix::process::ExitStatusExt;
@@ -10,6 +11,7 @@ use types::RecentMap;
 
 const CACHED_THREADS: usize = 4096;
 const CACHED_FOR: Duration = Duration::from_secs(1);
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Signals whose default action ends the process. The kernel turns most others of that kind into a pending SIGKILL.
 const ENDING_SIGNALS: [i32; 6] =
     [libc::SIGKILL, libc::SIGTERM, libc::SIGINT, libc::SIGHUP, libc::SIGQUIT, libc::SIGABRT];
@@ -46,6 +48,8 @@ pub(crate) struct Status {
     pub process: u32,
     pub groups: Vec<u32>,
     uids: Vec<u32>,
+    is_zombie: bool,
+    threads: u32,
     pending: u64,
     blocked_or_ignored: u64,
     caught: u64,
@@ -64,6 +68,8 @@ impl Status {
             let signals = || u64::from_str_radix(value.trim(), 16).unwrap_or(0);
             match name {
                 "Tgid" => status.process = numbers().next().unwrap_or(0),
+                "State" => status.is_zombie = value.trim_start().starts_with('Z'),
+                "Threads" => status.threads = numbers().next().unwrap_or(0),
                 "Uid" => status.uids = numbers().collect(),
                 "Groups" => status.groups = numbers().collect(),
                 "SigPnd" | "ShdPnd" => status.pending |= signals(),
@@ -87,6 +93,22 @@ impl Status {
 
 fn bit(signal: i32) -> u64 {
     1 << (signal - 1)
+}
+
+/// Waits up to `timeout` until all threads of any process have ended, and returns whether they have.
+///
+/// It polls, because `pidfd_open` needs Linux 5.3, and a seccomp filter can deny it.
+pub fn exits_within(process: i32, timeout: Duration) -> bool {
+    let started = Instant::now();
+    // The process may have a parent that never reaps it, such as a container's first process.
+    let awaits_reaping = || Status::of(process.unsigned_abs()).is_some_and(|it| it.is_zombie && it.threads <= 1);
+    while getpgid(Some(Pid::from_raw(process))) != Err(Errno::ESRCH) && !awaits_reaping() {
+        if started.elapsed() >= timeout {
+            return false;
+        }
+        std::thread::sleep(EXIT_POLL_INTERVAL);
+    }
+    true
 }
 
 /// Returns the exit status of a child whose main thread has ended, even if another thread keeps it from being reaped.

@@ -11,8 +11,13 @@ pub const LOST_FOUND: &str = "lost+found";
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct HostMount {
+    pub id: u64,
+    /// The id of the mount that has the mount point.
+    pub parent_id: u64,
     /// `major:minor`.
     pub device: String,
+    /// The file or directory that is mounted, as a path in its file system.
+    pub root: PathBuf,
     pub mount_point: PathBuf,
     pub fs_type: String,
     /// The options of the file system, separated by commas.
@@ -37,12 +42,15 @@ impl HostMount {
 fn parse_line(line: &[u8]) -> Option<HostMount> {
     let text = |field| String::from_utf8_lossy(field).into_owned();
     let mut fields = line.split(|byte| *byte == b' ');
-    let device = text(fields.nth(2)?);
-    let mount_point = unescape(fields.nth(1)?);
+    let id = text(fields.next()?).parse().ok()?;
+    let parent_id = text(fields.next()?).parse().ok()?;
+    let device = text(fields.next()?);
+    let root = unescape(fields.next()?);
+    let mount_point = unescape(fields.next()?);
     fields.find(|field| *field == b"-")?;
     let fs_type = text(fields.next()?);
     let options = text(fields.nth(1)?);
-    Some(HostMount { device, mount_point, fs_type, options })
+    Some(HostMount { id, parent_id, device, root, mount_point, fs_type, options })
 }
 
 /// Decodes octal escapes such as `\040`.

@@ -3,11 +3,8 @@
 use super::CommandResult;
 use super::fuse::UMOUNT_TIMEOUT;
 use crate::settings::{Settings, Source};
-use ::fuse::{LostWrites, Mounted, Watch};
+use ::fuse::{LostWrites, Mounted, Watch, exits_within};
 use anyhow::{anyhow, ensure};
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use rustix::process::{Pid, PidfdFlags, pidfd_open};
-use std::os::fd::{AsFd, OwnedFd};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -33,9 +30,8 @@ pub struct Args {
 pub fn run(args: &Args, settings: &Settings) -> CommandResult {
     let timeout = settings.duration(UMOUNT_TIMEOUT)?;
     let mounted = Mounted::at(&args.directory)?;
-    let pid = mounted.supervisor().and_then(Pid::from_raw);
-    let supervisor = pid.and_then(|pid| pidfd_open(pid, PidfdFlags::empty()).ok());
-    let watch = pid.and_then(|_| mounted.watch());
+    let supervisor = mounted.supervisor();
+    let watch = supervisor.and_then(|_| mounted.watch());
     let earlier_losses = mounted.lost_writes();
     let unmounted = if args.force {
         mounted.force_unmount()
@@ -44,7 +40,7 @@ pub fn run(args: &Args, settings: &Settings) -> CommandResult {
     };
     let ended = unmounted.map_err(anyhow::Error::from).and_then(|()| {
         let Some(supervisor) = supervisor else { return Ok(None) };
-        wait_for_end(&mounted, &supervisor, watch, (!args.force).then_some(timeout))
+        wait_for_end(&mounted, supervisor, watch, (!args.force).then_some(timeout))
     });
     let final_losses = ended.as_ref().ok().and_then(Option::clone);
     let lost = final_losses.or(earlier_losses);
@@ -59,7 +55,7 @@ pub fn run(args: &Args, settings: &Settings) -> CommandResult {
 /// `timeout` limits the wait for other users of the mount. Without one, the wait is brief and may end early.
 fn wait_for_end(
     mounted: &Mounted,
-    supervisor: &OwnedFd,
+    supervisor: i32,
     watch: Option<Watch>,
     timeout: Option<Duration>,
 ) -> anyhow::Result<Option<LostWrites>> {
@@ -75,16 +71,11 @@ fn wait_for_end(
                 "the processes of {directory} still run after {timeout:?}; stop the containers that use it, or see its log"
             );
             // The daemon itself gives up an upload that does not advance.
-            while !exits_within(supervisor, Duration::MAX) {}
+            exits_within(supervisor, Duration::MAX);
         }
     }
     let Some(watch) = watch else { return Ok(None) };
     watch.lost_writes().map_err(|_| {
         anyhow!("{directory} is unmounted, but its processes have failed, so its last writes may be lost; see its log")
     })
-}
-
-fn exits_within(process: &OwnedFd, timeout: Duration) -> bool {
-    let timeout = PollTimeout::try_from(timeout).unwrap_or(PollTimeout::MAX);
-    poll(&mut [PollFd::new(process.as_fd(), PollFlags::POLLIN)], timeout) == Ok(1)
 }
