@@ -93,43 +93,38 @@ install_azurite() (
   printf '%s\n' "$root/node_modules/.bin"
 )
 
-# Unpacks Debian's packages into $1, because installing them would start a service. conda-forge has no promtool.
-unpack_prometheus() (
+# Unpacks the Debian packages that the function $2 downloads into $cache/$1. Installing them would add users and services.
+unpack_packages() (
   exec </dev/null >&2
   lock_apt
-  [ ! -f "$1/complete" ] || exit 0
-  say "unpacking Prometheus into $1"
-  rm -rf "$1"
-  mkdir -p "$1"
-  cd "$1"
-  apt-get download -qq prometheus || { apt-get update -qq; apt-get download -qq prometheus; }
-  # It is a package of its own from Debian 13 on.
-  apt-get download -qq promtool 2>/dev/null || :
+  root=$cache/$1
+  [ ! -f "$root/complete" ] || exit 0
+  say "unpacking $1 into $root"
+  rm -rf "$root"
+  mkdir -p "$root"
+  cd "$root"
+  "$2" || { apt-get update -qq; "$2"; }
   for package in *.deb; do dpkg-deb -x "$package" .; done
   rm ./*.deb
   touch complete
 )
 
-# Unpacks Debian's Ceph into $1, with the libraries that this machine lacks. Installing it would add a user and services.
-unpack_ceph() (
-  exec </dev/null >&2
-  lock_apt
-  [ ! -f "$1/complete" ] || exit 0
-  say "unpacking Ceph into $1"
-  rm -rf "$1"
-  mkdir -p "$1"
-  cd "$1"
-  programs="ceph-base ceph-common ceph-mon ceph-osd radosgw"
-  # shellcheck disable=SC2046,SC2086 # word splitting is intended
-  download() {
-    apt-get download -qq $programs \
-      $(apt-get install --simulate --no-install-recommends $programs | awk '$1 == "Inst" && $2 ~ /^lib/ && $3 !~ /^\[/ { print $2 }')
-  }
-  download || { apt-get update -qq; download; }
-  for package in *.deb; do dpkg-deb -x "$package" .; done
-  rm ./*.deb
-  touch complete
-)
+# conda-forge has no promtool.
+download_prometheus() {
+  apt-get download -qq prometheus || return
+  # It is a package of its own from Debian 13 on.
+  apt-get download -qq promtool 2>/dev/null || :
+}
+
+# Includes the libraries that this machine lacks.
+download_ceph() {
+  set -- ceph-base ceph-common ceph-mon ceph-osd radosgw
+  # shellcheck disable=SC2046 # word splitting is intended
+  apt-get download -qq "$@" \
+    $(apt-get install --simulate --no-install-recommends "$@" | awk '$1 == "Inst" && $2 ~ /^lib/ && $3 !~ /^\[/ { print $2 }')
+}
+
+download_user_mode_linux() { apt-get download -qq user-mode-linux; }
 
 # Installs the tool $1, and prints its path. Further arguments list the caller's own prerequisites, for the error message.
 prepare_tool() {
@@ -152,13 +147,19 @@ prepare_tool() {
       command -v "$(conda_tool "$1")" || unavailable "$1 is not installed; put micromamba on PATH, or set $(tool_variable "$1")"
       ;;
     prometheus | promtool)
-      if command -v apt-get >/dev/null; then unpack_prometheus "$cache/prometheus"; fi
+      if command -v apt-get >/dev/null; then unpack_packages prometheus download_prometheus; fi
       command -v "$cache/prometheus/usr/bin/$1" || command -v "$1" || unavailable "$1 is not on PATH"
       ;;
     ceph)
       command -v apt-get >/dev/null || unavailable "unpacking Ceph needs Debian"
-      unpack_ceph "$cache/ceph"
+      unpack_packages ceph download_ceph
       printf '%s\n' "$cache/ceph"
+      ;;
+    user-mode-linux)
+      [ "$(uname -m)" = x86_64 ] || unavailable "User-Mode Linux runs only on x86"
+      grep -qsx ID=debian /etc/os-release || unavailable "unpacking User-Mode Linux needs Debian"
+      unpack_packages user-mode-linux download_user_mode_linux
+      printf '%s\n' "$cache/user-mode-linux"
       ;;
     kubernetes)
       command -v micromamba >/dev/null || unavailable "installing Kubernetes needs micromamba on PATH"
@@ -179,7 +180,7 @@ prepare_tool() {
       unknown=$1
       shift
       die "there is no prerequisite named '$unknown'; choose azurite, chromium, duckdb, fio, helm, kubernetes, prometheus, promtool," \
-        "actionlint, wheel-tools, rclone, s3fs, ceph, seaweedfs, csi-provisioner, csi-sanity," "$@"
+        "actionlint, wheel-tools, rclone, s3fs, ceph, seaweedfs, user-mode-linux, csi-provisioner, csi-sanity," "$@"
       ;;
   esac
 }

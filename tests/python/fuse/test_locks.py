@@ -16,6 +16,7 @@ from fuse.conftest import (
     UPDATE,
     fails,
     master_calls,
+    needs_expiry,
     needs_root,
 )
 from fuse.process import together
@@ -179,6 +180,7 @@ def test_a_lock_on_a_removed_file_does_not_pass_to_a_new_one(hosts, kind):
 
 
 @pytest.mark.parametrize("script", ["rm f", "mv f old", "touch new; mv new f"])
+@needs_expiry
 def test_a_new_holder_sees_that_its_file_has_lost_its_name(start_scratch, start_process, script):
     a, b = start_process(start_scratch(LONG_TIMEOUTS)), start_process(start_scratch(LONG_TIMEOUTS))
     held = hold(a, "f", "flock")

@@ -23,6 +23,7 @@ from fuse.conftest import (
     consistently,
     content,
     fails,
+    needs_resend,
 )
 from line import Line
 
@@ -160,6 +161,7 @@ def test_a_handover_waits_for_a_stream_without_a_copy(start_scratch, start_proce
 
 @pytest.mark.parametrize("after", [False, True], ids=["before-the-store", "after-the-store"])
 @pytest.mark.not_about_open
+@needs_resend
 def test_an_append_that_is_killed_in_its_commit_is_applied_once(mount, bucket, proxy, start_process, after):
     writer = start_process(mount)
     writer.write_file("log", b"first\n")
@@ -185,6 +187,7 @@ def test_an_append_that_is_killed_in_its_commit_is_applied_once(mount, bucket, p
     ],
 )
 @pytest.mark.not_about_open
+@needs_resend
 def test_a_request_in_flight_succeeds_once(start_local, start_mount, start_process, call, expected, is_applied):
     cluster = start_local()
     cluster.cli("fs", "mkdir", "/d")
@@ -212,6 +215,7 @@ def test_a_request_in_flight_succeeds_once(start_local, start_mount, start_proce
 
 @pytest.mark.parametrize("cause", ["a rewrite", "an earlier restart"])
 @pytest.mark.needs_lookup("the test waits for the lookup of the retry")
+@needs_resend
 def test_the_kernels_retry_of_a_stale_open_survives_a_restart(start_local, start_mount, start_process, cause):
     cluster = start_local()
     writer = start_mount(cluster, "/")
@@ -241,6 +245,7 @@ def test_the_kernels_retry_of_a_stale_open_survives_a_restart(start_local, start
 
 @every_way
 @pytest.mark.not_about_open
+@needs_resend
 def test_locks_and_waits_continue(hosts, start_process, how):
     a, b = hosts
     waiter, kinds = start_process(a.mount), ["flock", "posix", "ofd"]
@@ -278,7 +283,7 @@ def test_writes_under_range_locks_are_still_merged(hosts, how):
     assert b.read_file("f") == b"aaaabbbb"
 
 
-@every_way
+@pytest.mark.parametrize("how", [pytest.param("kill", marks=needs_resend), "terminate", "restart"])
 def test_busy_programs_see_no_error(start_scratch, start_process, how):
     mount = start_scratch()
     appender, checker = start_process(mount), start_process(start_scratch())
