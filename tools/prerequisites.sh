@@ -13,6 +13,7 @@ java11      java          openjdk          11
 minio       minio         minio-server     2025.01.20
 rclone      rclone        rclone           1.73.3
 redis       redis-server  redis-server     8.8.0
+s5cmd       s5cmd         s5cmd            2.3.0
 seaweedfs   weed          seaweedfs        4.18
 shellcheck  shellcheck    shellcheck       0.11.0
 '
@@ -143,7 +144,7 @@ prepare_tool() {
         unavailable "installing DuckDB needs micromamba on PATH"
       printf '%s\n' "$prefix/bin/python"
       ;;
-    actionlint | helm | rclone | seaweedfs)
+    actionlint | helm | rclone | s5cmd | seaweedfs)
       command -v "$(conda_tool "$1")" || unavailable "$1 is not installed; put micromamba on PATH, or set $(tool_variable "$1")"
       ;;
     prometheus | promtool)
@@ -180,7 +181,7 @@ prepare_tool() {
       unknown=$1
       shift
       die "there is no prerequisite named '$unknown'; choose azurite, chromium, duckdb, fio, helm, kubernetes, prometheus, promtool," \
-        "actionlint, wheel-tools, rclone, s3fs, ceph, seaweedfs, user-mode-linux, csi-provisioner, csi-sanity," "$@"
+        "actionlint, wheel-tools, rclone, s3fs, s5cmd, ceph, seaweedfs, user-mode-linux, csi-provisioner, csi-sanity," "$@"
       ;;
   esac
 }
