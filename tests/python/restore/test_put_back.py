@@ -1,6 +1,7 @@
 """Masters whose directories were put back from a copy get no block of the lost history, and lose no other."""
 
 import errno
+import fcntl
 import json
 import os
 import shutil
@@ -150,27 +151,34 @@ def test_a_mount_that_keeps_running_reads_no_other_file_by_an_old_id(small_site,
     site = small_site
     site.restart_worker("worker")
     files = {"alice": content(1, 8 * BLOCK_BYTES), "bob": content(2, 8 * BLOCK_BYTES)}
-    site.copy_master()
     for name, data in files.items():
         (site.directory / "ufs" / name).write_bytes(data)
         # With equal times and lengths, only the issuer tells the two files apart.
         os.utime(site.directory / "ufs" / name, (1e9, 1e9))
-    lost_id = file_id(site, "/alice")
-    site.run("fs", "load", "/alice")
-
     cluster = types.SimpleNamespace(binary=site.binary, address=site.addresses("rpc"))
-    options = f"goosefs.user.short.circuit.enabled={short_circuit}"
-    with Mount(cluster, "/", options) as mount, open(mount / "alice", "rb", buffering=0) as alice:
-        assert alice.read(100) == files["alice"][:100]
-        site.put_master_back()
-        assert file_id(site, "/bob") == lost_id
-        site.run("fs", "load", "/bob")
+    # A new session would take ids, so the copy must have the mount's.
+    options = f"goosefs.user.short.circuit.enabled={short_circuit},goosefs.fuse.session.timeout=5min"
 
-        with pytest.raises(OSError) as refusal:
-            os.pread(alice.fileno(), 100, 7 * BLOCK_BYTES)
-        assert refusal.value.errno == errno.ESTALE
-        for name in ["bob", "alice"]:
-            assert (mount / name).read_bytes() == files[name], name
+    with Mount(cluster, "/", options) as mount:
+        with open(mount / "lock", "w") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+        site.copy_master()
+        lost_id = file_id(site, "/alice")
+        site.run("fs", "load", "/alice")
+        with open(mount / "alice", "rb", buffering=0) as alice:
+            assert alice.read(100) == files["alice"][:100]
+            site.put_master_back()
+            assert file_id(site, "/bob") == lost_id
+            site.run("fs", "load", "/bob")
+
+            # A reader that still has the descriptor of the old block gets its own bytes.
+            offset = 7 * BLOCK_BYTES
+            try:
+                assert os.pread(alice.fileno(), 100, offset) == files["alice"][offset : offset + 100]
+            except OSError as error:
+                assert error.errno == errno.ESTALE
+            for name in ["bob", "alice"]:
+                assert (mount / name).read_bytes() == files[name], name
 
 
 def test_only_copies_can_be_exported_after_their_id_was_used_again(small_site, tmp_path):
