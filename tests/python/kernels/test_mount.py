@@ -12,8 +12,12 @@ from kernels.uml import run_pytest
 QUICK = "fuse/test_page_cache.py -k 'read_and_stored or show_each_append or changed_mapping'"
 # The tests that depend on the kernel's caches and on what its FUSE offers. Each part boots once.
 PARTS = {
-    "appends": "fuse/test_page_cache.py fuse/test_followers.py fuse/test_logs.py -m 'not full'",
-    "random": "fuse/test_random.py -k open_readers",
+    "logs": "fuse/test_followers.py fuse/test_logs.py fuse/test_restarts.py -m 'not full'",
+    "caches": (
+        "fuse/test_page_cache.py fuse/test_mount_points.py fuse/test_replaced_paths.py"
+        " fuse/test_random.py::test_open_readers_mappings_and_appends_behave_as_in_a_local_directory"
+        " fuse/test_writes.py::test_redirected_output_stores_no_empty_object_first_if_fdinfo_has_no_inode"
+    ),
 }
 # Any other arguments of pytest, with paths relative to tests/python.
 if chosen := os.environ.get("GOOSEFS_TEST_IN_GUEST"):
