@@ -138,6 +138,7 @@ impl Master {
             return Err(Status::permission_denied(format!("{} may not do that", request.user)));
         }
         Ok(ResolveResponse {
+            issuer: 0,
             container: *container,
             mount: 1,
             key: file.key.clone(),

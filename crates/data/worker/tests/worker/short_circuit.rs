@@ -108,7 +108,7 @@ async fn a_partial_block_is_leased_only_with_a_bitmap_and_is_charged_for_its_cac
     assert!(leases.acquire(blocks.clone()).await.expect("answered").iter().all(Option::is_none));
     assert_eq!(cluster.worker().metrics().lent_blocks.get(), 0);
 
-    let granted = leases.acquire_partial(blocks).await.expect("answered");
+    let granted = leases.acquire_partial(blocks, Vec::new()).await.expect("answered");
     assert!(granted.iter().all(Option::is_some), "as whole blocks, only four would fit a quarter of 64 MiB");
     let first = granted[0].as_ref().expect("leased");
     assert!(first.covers(&(MIB..2 * MIB)) && !first.covers(&(MIB - 1..MIB)) && !first.covers(&(BLOCK - 1..BLOCK)));
