@@ -158,7 +158,7 @@ async fn an_only_copy_survives_an_archive_with_another_block_of_its_id() {
 
     let store = open(&io, 64 * MIB);
     judge(&store, leaderships(&[(1, 10), (3, 30)])).await;
-    assert_eq!(get(&store, block).await.expect("readable"), Some(pattern(LOST[2], SMALL)));
+    assert_eq!(get(&store, block).await.expect("readable"), Ok(pattern(LOST[2], SMALL)));
     assert_eq!(set_aside(&store).await, [pattern(0, SMALL)]);
 }
 
@@ -178,7 +178,7 @@ async fn a_return_that_fails_at_any_step_is_finished_after_the_next_start() {
             let store = open(&io.crash(), 64 * MIB);
             judge(&store, right()).await;
             let returned = get(&store, first_block(LOST[2])).await.expect("readable");
-            assert_eq!(returned, Some(pattern(LOST[2], SMALL)), "{on:?} {skip}");
+            assert_eq!(returned, Ok(pattern(LOST[2], SMALL)), "{on:?} {skip}");
         }
     }
 }
