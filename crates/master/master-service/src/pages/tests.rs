@@ -5,6 +5,7 @@ use meta::{Checksum, Directory, Extension, File, Inode, Mount, Node, ResolvedIno
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
+use types::history::Issuer;
 use types::{
     Acl, AclEntry, AclScope, AclTag, AgeMs, ContainerId, Fingerprint, FreshnessPolicy, GfsPath, InodeId, LogIndex,
     Mode, MountId, PersistenceState, Right, UnixMs, WriteType,
@@ -35,6 +36,7 @@ const CHANGES: &[(&str, Change)] = &[
     ("is_listing_due", |it| it.is_listing_due = true),
     ("is_in_table_log", |it| it.is_in_table_log = true),
     ("file_id", |it| inode(it).container = ContainerId(9)),
+    ("issuer", |it| it.context.issuer = Issuer::from_wire(9)),
     ("name", |it| it.status.spot.path = path("/data/d/other")),
     ("path", |it| it.status.spot.path = path("/data/other/f")),
     ("ufs_path", |it| it.status.spot.key = "other".into()),
