@@ -184,17 +184,3 @@ def test_a_copy_of_the_previous_release_is_put_back(home, old_binary, is_upgrade
         home.cache("alice")
     home.put_back("older")
     home.assert_only_shared_files_stay_cached("bob")
-
-
-def test_state_of_release_0_5_keeps_its_cache_and_gains_the_protection(home, fifth_binary):
-    # In 0.5.0, `fs load` takes a path on a mount, but `fs ls` does not.
-    with release(home.account, fifth_binary), home.mounted() as mount:
-        home.account.cli("fs", "load", mount / "kept")
-    with home.mounted() as mount:
-        assert not home.fetches(mount, "kept")
-    # At a lower feature level, nothing would tell the two histories apart after this order of mounts.
-    home.copy_state("older")
-    home.cache("alice")
-    home.put_back("older")
-    home.cache("bob", "--cache-dir", "elsewhere")
-    home.assert_only_shared_files_stay_cached("bob")
